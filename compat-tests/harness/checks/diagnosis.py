@@ -57,7 +57,7 @@ def _ageless(text: str) -> str:
 def check_verdict(node, group: str, severity: str, kind: str, words: str = "") -> dict:
     """Checks a group's diagnosis in the command, the group's page, the list and the overview. Returns the command's
     group."""
-    found = [one for one in _status(node, severity)["groups"] if one["id"] == group]
+    found = [one for one in _status(node, severity)["groups"] if one["group"] == group]
     assert found, f"the command lacks {group}"
     verdict, tone = found[0]["findings"][0], TONES[severity]
     assert (verdict["severity"], verdict["kind"]) == (severity, kind), found

@@ -1,4 +1,4 @@
-"""The contents of a cluster that alternates between Kafka 3 and Ottla. Each turn checks all of them, and adds more."""
+"""The contents of a cluster that alternates between Kafka and Ottla. Each turn checks all of them, and adds more."""
 
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -45,8 +45,9 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 class Contents:
     """Create this before the cluster's first start, because it adds a listener with SASL to each broker."""
 
-    def __init__(self, cluster: Cluster):
+    def __init__(self, cluster: Cluster, has_outdated: bool = True):
         self.cluster, self.turns = cluster, 0
+        self.of_topic, self.of_brokers = (OUTDATED_OF_TOPIC, OUTDATED_OF_BROKERS) if has_outdated else ({}, {})
         self.plain: dict[int, list[str]] = {partition: [] for partition in range(PARTITIONS)}
         self.committed: list[str] = []
         #: The producer of the transaction that the last turn has left open.
@@ -85,8 +86,8 @@ class Contents:
         self._create("plain", PARTITIONS)
         self._create("outcomes")
         self._create("compacted", 1, {"cleanup.policy": "compact", "segment.ms": "500"})
-        self._create("outdated", 1, OUTDATED_OF_TOPIC)
-        view.configure(self.cluster.brokers[0], view.BROKER_CONFIGS, "", OUTDATED_OF_BROKERS)
+        self._create("outdated", 1, self.of_topic)
+        view.configure(self.cluster.brokers[0], view.BROKER_CONFIGS, "", self.of_brokers)
 
     def _records(self) -> None:
         """A group continues where it has stopped in the last turn."""
@@ -184,8 +185,8 @@ class Contents:
             until(f"the new {key}", lambda: view.config_by(brokers[0], kind, name, key) == value)
         for node in brokers:
             for kind, name, values in (
-                (view.TOPIC_CONFIGS, "outdated", OUTDATED_OF_TOPIC),
-                (view.BROKER_CONFIGS, "", OUTDATED_OF_BROKERS),
+                (view.TOPIC_CONFIGS, "outdated", self.of_topic),
+                (view.BROKER_CONFIGS, "", self.of_brokers),
             ):
                 for key, value in values.items():
                     if node.target == "kafka":

@@ -249,6 +249,15 @@ class _Worker:
         if left:
             self.tell(f"T {left} records of producer {me} got no response")
 
+    def produce_or_report(self, me: int) -> None:
+        """After a fatal error, librdkafka raises an exception instead of reporting the records as failed."""
+        from confluent_kafka import KafkaException
+
+        try:
+            self.produce(me)
+        except KafkaException as error:
+            self.tell(f"T producer {me} has failed: {error}")
+
     def read(self, me: str) -> None:
         from confluent_kafka import Consumer, TopicPartition
 
@@ -337,7 +346,7 @@ class _Worker:
 
     def run(self) -> None:
         plan = self.plan
-        producers = [threading.Thread(target=self.produce, args=(p,)) for p in range(plan.producers)]
+        producers = [threading.Thread(target=self.produce_or_report, args=(p,)) for p in range(plan.producers)]
         others = [
             threading.Thread(target=self.read, args=(f"reader{r}",), name=f"reader{r}") for r in range(plan.readers)
         ]

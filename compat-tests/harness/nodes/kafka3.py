@@ -3,10 +3,12 @@
 import fcntl
 import subprocess
 import zlib
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness import settings
 from harness.nodes.cluster import Node
+from harness.ports import free_port
 from harness.wire.connection import Connection
 
 OLDEST, NEWEST = "3.7.2", "3.9.1"
@@ -25,6 +27,20 @@ def installed(version: str) -> str:
         fcntl.flock(lock, fcntl.LOCK_EX)
         subprocess.run([settings.ROOT / "kafka/setup", "broker", version], check=True)
     return version
+
+
+@contextmanager
+def zookeeper(directory: Path, prefix: tuple[str, ...] = ()):
+    """Runs the ZooKeeper among Kafka's jars, and yields its address. `prefix` can enter a network namespace."""
+    port = free_port()
+    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
+    file = directory / "zookeeper.properties"
+    file.write_text(f"dataDir={directory}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
+    with subprocess.Popen([*prefix, settings.ROOT / "kafka/run-class", installed(NEWEST), main, file]) as process:
+        try:
+            yield f"127.0.0.1:{port}"
+        finally:
+            process.kill()
 
 
 def ottla(*arguments: str) -> subprocess.CompletedProcess:

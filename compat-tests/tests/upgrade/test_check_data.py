@@ -3,8 +3,6 @@
 import os
 import random
 import shutil
-import subprocess
-from contextlib import contextmanager
 
 import pytest
 
@@ -12,7 +10,6 @@ from harness import settings
 from harness.clients import rdkafka
 from harness.nodes import kafka3, view
 from harness.nodes.kafka3 import check_data
-from harness.ports import free_port
 from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="the check is Ottla's own")
@@ -44,10 +41,8 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     expected = ("log.segment.bytes", "Java class a.B", "is unfinished", "needs a certificate", "version 0 belongs")
     assert has_each(errors, *expected), errors
     assert has_each(warnings, "zookeeper.metadata.migration.enable has no effect"), warnings
-    _, warnings = check_data(node, "--override=controller.quorum.voters=")
-    assert has_each(warnings, "Startup would make it dynamic"), warnings
     _, warnings = check_data(node, "--override=controller.quorum.voters=1@localhost:1,2@localhost:2")
-    assert has_each(warnings, "upgrade Kafka and metadata.version to 3.9"), warnings
+    assert has_each(warnings, "The quorum has 2 voters"), warnings
 
     node.kill()
     segment = node.segments("__cluster_metadata")[-1]
@@ -80,6 +75,31 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     finds(*(f"{path} is not a regular file" for path in fifos))
     for path in fifos:
         path.unlink()
+
+
+def test_warns_when_segments_are_missing_or_truncated(new_cluster):
+    node = new_cluster("1").start().nodes[1]
+    for topic, policy in (("plain", "delete"), ("compacted", "compact")):
+        config = {"cleanup.policy": policy, "segment.bytes": "1048576", "min.compaction.lag.ms": "3600000"}
+        rdkafka.create_topic(node.bootstrap, topic, 1, config)
+        for _ in range(4):
+            rdkafka.produce(node.bootstrap, topic, [{"key": "k", "value": "x" * 600_000}])
+    node.terminate()
+    assert check_data(node) == ([], [])
+
+    def finds(*texts: str) -> None:
+        errors, warnings = check_data(node)
+        assert has_each(warnings, *texts) and not errors, errors + warnings
+
+    for topic in ("plain", "compacted"):
+        node.segments(topic)[1].unlink()
+    gap = "plain-0 lacks the offsets from 1 to 1"
+    finds(gap)
+    os.truncate(node.segments("compacted")[-1], 100)
+    finds(gap, "compacted-0 lacks the offsets from 3 to 3")
+    for segment in node.segments("compacted"):
+        segment.unlink()
+    finds(gap, "compacted-0 lacks the offsets from 0 to 3")
 
 
 @pytest.mark.parametrize("release, is_named", [("3.9", True), ("4.0", False)])
@@ -129,26 +149,12 @@ def test_ottla_starts_after_the_remedies_for_kafka_3(new_cluster):
     assert rdkafka.values(node.bootstrap, "first", 1) == {0: ["kept"]}
 
 
-@contextmanager
-def zookeeper(version: str, directory):
-    """Runs the ZooKeeper among Kafka's jars, and yields its address."""
-    port = free_port()
-    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
-    file = directory / "zookeeper.properties"
-    file.write_text(f"dataDir={directory}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
-    with subprocess.Popen([settings.ROOT / "kafka/run-class", version, main, file]) as process:
-        try:
-            yield f"127.0.0.1:{port}"
-        finally:
-            process.kill()
-
-
 @pytest.mark.long
 @pytest.mark.heavy
 @pytest.mark.timeout(900)
 def test_finds_zookeeper_its_authorizer_and_old_messages(new_cluster, tmp_path):
     node = new_cluster("1", kind="kafka", version=kafka3.installed(kafka3.NEWEST)).nodes[1]
-    with zookeeper(node.version, tmp_path) as address:
+    with kafka3.zookeeper(tmp_path) as address:
         node.properties = {
             "broker.id": "1",
             "zookeeper.connect": address,

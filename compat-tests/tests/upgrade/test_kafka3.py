@@ -1,13 +1,10 @@
 """Ottla replaces Kafka 3, and Kafka 3 replaces it again, following the steps of docs/migration.md."""
 
-import shutil
-
 import pytest
 
 from harness.checks import takeover
 from harness.nodes import kafka3, view
 from harness.nodes.cluster import Node
-from harness.waiting import until
 from harness.wire.connection import Connection
 
 pytestmark = [
@@ -33,7 +30,6 @@ def started(new_cluster, layout: str, version: str):
         assert not errors
         for key in takeover.OUTDATED_OF_TOPIC | takeover.OUTDATED_OF_BROKERS:
             assert any(f"The stored value of {key} for" in line for line in warnings), warnings
-        assert any("The quorum has 3 voters" in line for line in warnings) == (layout == "3")
     return cluster, contents
 
 
@@ -77,48 +73,3 @@ def test_nodes_change_one_by_one_with_a_single_controller(new_cluster, version):
             view.until_whole(cluster, "plain", takeover.PARTITIONS)
         contents.turn()
         assert kafka3.features(first) == levels
-
-
-def test_three_controllers_change_in_a_pause(new_cluster):
-    """The numbers are those of the manual's steps."""
-    cluster, contents = started(new_cluster, "3", kafka3.NEWEST)
-    # 1
-    status = kafka3.ottla("kafka-metadata-quorum", "--bootstrap-server", cluster.bootstrap, "describe", "--status")
-    leader = cluster.nodes[int(status.stdout.partition("LeaderId:")[2].split()[0])]
-    others = [node for node in cluster.nodes.values() if node is not leader]
-    for node in others:
-        node.terminate()
-    leader.kill()
-    # 2
-    address = f"{leader.host}:{leader.controller_port}"
-    leader.overrides["controller.quorum.voters"] = f"{leader.number}@{address}"
-    leader.configure()
-    leader.become("ottla").start()
-    # 3
-    done = upgrade(leader, "--feature", "kraft.version=1")
-    assert done.returncode == 0, done.stdout + done.stderr
-    # 4
-    for node in others:
-        for directory in node.data.glob("__cluster_metadata-*"):
-            shutil.rmtree(directory)
-        node.overrides |= {
-            "controller.quorum.voters": None,
-            "controller.quorum.bootstrap.servers": address,
-            "controller.quorum.auto.join.enable": "true",
-        }
-        node.configure()
-        node.become("ottla").start()
-    until("three voters", lambda: (seen := view.newest_quorum(cluster)) and len(seen.voters) == 3)
-    # 5
-    for node in cluster.nodes.values():
-        everybody = cluster.bootstrap_controllers
-        node.overrides |= {"controller.quorum.voters": None, "controller.quorum.bootstrap.servers": everybody}
-        node.configure()
-    contents.turn()
-
-    cluster.stop()
-    for node in cluster.nodes.values():
-        node.become("kafka", kafka3.NEWEST)
-    cluster.start()
-    contents.turn()
-    assert len(until("the quorum", lambda: view.newest_quorum(cluster)).voters) == 3

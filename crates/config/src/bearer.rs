@@ -10,7 +10,7 @@ use crate::{
     jaas::{LoginModule, Secret},
     location::{HttpUrl, Location},
     lookup::Lookup,
-    rule::RuleViolation,
+    rule::{RuleViolation, custom_class_violation},
 };
 
 pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
@@ -180,18 +180,17 @@ impl TokenValidationConfig {
         get: Lookup<'_>,
     ) -> Result<Self, RuleViolation> {
         let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-        let handler =
-            class(get, SERVER_HANDLER, error_prefix, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
+        let handler = class(get, SERVER_HANDLER, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
         if handler.is_none_or(|name| name == unsigned) {
             return Ok(Self::unsigned(module));
         }
-        class(get, VALIDATOR, error_prefix, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
+        class(get, VALIDATOR, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
         let missing = |key: &'static str, purpose: &str| {
             let problem = format!(
                 "{error_prefix}: The OAuth validator for the broker requires \"{key}\" to be configured so that {purpose}, but \
                  it was not set"
             );
-            RuleViolation::new(key, problem, format!("set {key}"))
+            RuleViolation::new(key, problem, format!("set {key}, as \"OAuth\" in docs/sasl.md shows"))
         };
         let url = get(KEYS_URL).ok_or_else(|| missing(KEYS_URL, "JWT signatures can be verified"))?;
         let allows = |name: &str| {
@@ -256,14 +255,14 @@ impl BearerCredentials {
             };
             module.options.iter().filter_map(extension).collect()
         };
-        if class(get, LOGIN_HANDLER, error_prefix, &["OAuthBearerLoginCallbackHandler"])?.is_none() {
+        if class(get, LOGIN_HANDLER, &["OAuthBearerLoginCallbackHandler"])?.is_none() {
             return Ok(Self {
                 source: TokenSource::unsigned(error_prefix, module)?,
                 extensions: extensions("unsecuredLoginExtension_"),
             });
         }
         let retrievers = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
-        class(get, RETRIEVER, error_prefix, &retrievers)?;
+        class(get, RETRIEVER, &retrievers)?;
         let url = get(TOKEN_URL).ok_or_else(|| {
             let problem =
                 format!("{error_prefix}: The OAuth configuration option {TOKEN_URL} value is required");
@@ -323,23 +322,13 @@ impl TokenProvider {
         get: Lookup<'_>,
         address: HttpUrl,
     ) -> Result<Self, RuleViolation> {
-        for key in ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"] {
-            if get(key).is_some() {
-                let problem = format!("{error_prefix}: client assertions are not supported yet");
-                return Err(RuleViolation::new(
-                    TOKEN_URL,
-                    problem,
-                    format!("remove {key}, and set a client secret"),
-                ));
-            }
-        }
         let either = |key: &'static str, option: &str| {
             let text = get(key).or_else(|| module.option(option).map(str::to_owned));
             text.ok_or_else(|| {
                 let problem = format!(
                     "{error_prefix}: Could not find OAuth configuration for {key} or OAuth JAAS configuration for {option}"
                 );
-                RuleViolation::new(key, problem, format!("set {key}"))
+                RuleViolation::new(key, problem, format!("set {key}. Ottla has no client assertions"))
             })
         };
         let time =
@@ -378,16 +367,12 @@ impl TokenProvider {
 fn class<'a>(
     get: Lookup<'_>,
     key: &'static str,
-    error_prefix: &str,
     supported: &[&'a str],
 ) -> Result<Option<&'a str>, RuleViolation> {
     let Some(name) = get(key) else { return Ok(None) };
     match supported.iter().find(|known| name.strip_prefix(PACKAGE) == Some(known)) {
         Some(known) => Ok(Some(known)),
-        None => {
-            let problem = format!("{error_prefix}: the class {name} is not supported");
-            Err(RuleViolation::new(key, problem, format!("set {key} to {PACKAGE}{}", supported[0])))
-        }
+        None => Err(custom_class_violation(key, &name, format!("set {key} to {PACKAGE}{}", supported[0]))),
     }
 }
 

@@ -337,10 +337,16 @@ impl BrokerConfig {
     /// Every violated validation rule. The types and ranges of individual values are not checked here,
     /// because [`crate::load()`] has already done that.
     pub fn resolve(layers: &Layers) -> Result<Self, Vec<RuleViolation>> {
+        let config = Self::with_violations(layers);
+        if config.violations.is_empty() { Ok(config) } else { Err(config.violations) }
+    }
+
+    /// Reads a configuration, and lists the rules that it violates in [`violations`](Self::violations).
+    pub(crate) fn with_violations(layers: &Layers) -> Self {
         let mut from = ConfigReader { layers, violations: Vec::new() };
         let config = Self::read(&mut from);
         consistency::check(&config, layers, &mut from.violations);
-        if from.violations.is_empty() { Ok(config) } else { Err(from.violations) }
+        Self { violations: from.violations, ..config }
     }
 
     /// Reads a configuration without checking its consistency, for tests and the simulation.
@@ -381,19 +387,16 @@ impl BrokerConfig {
     pub fn with_dynamic_configs(&self, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut layers = Layers::new(Arc::clone(&self.layers.static_config), cluster.clone(), broker.clone());
         layers.secrets = Secrets::read(&layers.static_config.providers, &layers.cluster, &layers.broker);
-        let mut from = ConfigReader { layers: &layers, violations: Vec::new() };
-        let mut next = Self::read(&mut from);
-        consistency::check(&next, &layers, &mut from.violations);
-        let breaks = |of: fn(&str) -> bool| from.violations.iter().any(|violation| of(violation.key));
+        let mut next = Self::with_violations(&layers);
+        let breaks = |of: fn(&str) -> bool| next.violations.iter().any(|violation| of(violation.key));
         let listeners = breaks(|key| key.contains("listener"));
-        if listeners {
-            next.listeners = self.listeners.clone();
-        }
         if listeners || breaks(|key| key.starts_with("sasl.")) {
             next.sasl = self.sasl.clone();
         }
+        if listeners {
+            next.listeners = self.listeners.clone();
+        }
         next.authorizer = self.authorizer.clone();
-        next.violations = from.violations;
         next
     }
 

@@ -3,7 +3,9 @@
 use crate::{
     groups::{MAX_BACKOFF, STREAMS_ASSIGNORS, assignors},
     key::{ConfigType, DefaultValue, Key, Scope},
+    origin::Origin,
     overrides::Overrides,
+    remote,
     settings::Layers,
     synonyms, table, topic,
     value::Value,
@@ -154,8 +156,10 @@ fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     let key = table::find_broker(name).unwrap_or(&table::UNKNOWN);
     let set = layers.explicit_text(name).and_then(|text| Value::parse(key, text).ok());
     let default = if key.name == name { crate::value::default_of(key) } else { None };
+    // As in Kafka, a configured value is shown even if the memory budget lowers it. Strimzi's operator would
+    // otherwise restart the node for ever to correct the difference.
     let mut entry =
-        entry(key, layers.derived_value(name).or(set).or(default), None, broker_synonyms(name, layers));
+        entry(key, set.or(layers.derived_value(name)).or(default), None, broker_synonyms(name, layers));
     name.clone_into(&mut entry.name);
     entry.read_only = key.name != name || !key.is_dynamic();
     entry
@@ -215,7 +219,11 @@ fn broker_synonyms(name: &str, layers: &Layers) -> Vec<ConfigSynonym> {
     let dynamic = |values: &Overrides, name: &str| values.get(name).map(|text| text.to_string());
     layer(ConfigSource::DynamicBroker, &|name| dynamic(&layers.broker, name));
     layer(ConfigSource::DynamicDefaultBroker, &|name| dynamic(&layers.cluster, name));
-    layer(ConfigSource::StaticBroker, &|name| layers.static_config.text(name).map(str::to_owned));
+    // A value that follows from the bucket's URL counts as a default, or Strimzi would try to remove it.
+    layer(ConfigSource::StaticBroker, &|name| {
+        let set = layers.static_config.get(name).filter(|set| set.origin != Origin::Derived(remote::URL));
+        set.map(|set| set.text.clone())
+    });
     layer(ConfigSource::Default, &|name| match table::find(Scope::Broker, name)?.default {
         DefaultValue::Value(text) if !DYNAMIC_ONLY.contains(&name) => Some(text.to_owned()),
         _ => None,

@@ -2,28 +2,16 @@
 //! wurstmeister do (ADR 0072).
 //!
 //! `tables` lists the variables that need special treatment. `bitnami` derives SASL and TLS settings from
-//! Bitnami's variables. `zookeeper` converts the configuration of a single ZooKeeper-based broker, and
-//! refuses that of a broker in a larger cluster.
+//! Bitnami's variables. `zookeeper` converts the addresses of a ZooKeeper-based broker.
 
 pub(crate) mod bitnami;
 mod tables;
 pub(crate) mod zookeeper;
 
-use self::tables::{
-    KUBERNETES_SERVICE_MARKERS, NON_BROKER_PREFIXES, NOT_KEYS, OLD_AUTHORIZERS, REFUSED, RENAMED,
-    SENSITIVE_WORDS,
-};
+use self::tables::{KUBERNETES_SERVICE_MARKERS, NOT_KEYS, OLD_AUTHORIZERS, REFUSED, RENAMED};
 use crate::{
-    authorizer::STANDARD,
-    error::{ConfigError, ConfigErrors},
-    flat_source::FlatSource,
-    jvm,
-    key::Scope,
-    listeners::Endpoint,
-    origin::Origin,
-    remote,
-    settings::Settings,
-    table,
+    authorizer::STANDARD, client_keys::ClientKeyKind, error::ConfigError, jvm, listeners::Endpoint,
+    origin::Origin, settings::Settings, table, value::Value,
 };
 
 /// Prefix of the variables that set a key in Bitnami's image.
@@ -54,7 +42,9 @@ pub fn key_of(variable: &str) -> Option<String> {
 }
 
 /// Applies the variables to `into`. Bitnami's `KAFKA_CFG_*` variables override the plain `KAFKA_*` ones.
-pub(crate) fn read(environment: &[(String, String)], into: &mut FlatSource) {
+/// Returns a warning for each variable that is meant for a client.
+pub(crate) fn read(environment: &[(String, String)], into: &mut Settings) -> Vec<String> {
+    let mut warnings = Vec::new();
     let is_renamed = |variable: &str| RENAMED.iter().any(|(name, _)| *name == variable);
     let mut ranked: Vec<_> = environment.iter().collect();
     ranked.sort_by_key(|(variable, _)| (is_renamed(variable), variable.starts_with(CFG)));
@@ -67,85 +57,62 @@ pub(crate) fn read(environment: &[(String, String)], into: &mut FlatSource) {
             // Kubernetes sets KAFKA_PORT for a service with the name kafka.
             _ if key.ends_with("port") && text.starts_with("tcp://") => continue,
             _ if text.is_empty() && is_renamed(variable) => continue,
+            _ if is_client_value(&key, text) => {
+                warnings
+                    .push(format!("environment variable {variable} has no effect: it is invalid for {key}"));
+                continue;
+            }
             _ => text,
         };
         into.set(key, text, Origin::Variable(variable.as_str().into()));
     }
+    warnings
 }
 
-/// Returns an error for each variable that concerns security, identity or storage but would have no effect.
-pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
-    let refusal = |(key, setting): (&str, &crate::Setting)| {
-        let Origin::Variable(variable) = &setting.origin else { return None };
-        if setting.text.is_empty() {
-            return None;
-        }
-        if let Some((_, remedy)) = REFUSED.iter().find(|(name, _)| **name == **variable) {
-            return Some(refuse(variable, "Ottla does not support this variable", *remedy));
-        }
-        let is_known = table::find_broker(key).is_some()
-            || table::removed(key).is_some()
-            || remote::plug_in_key(settings, key).is_some()
-            || NON_BROKER_PREFIXES.iter().any(|first| format!("{key}.").starts_with(&format!("{first}.")));
-        if is_known {
-            return None;
-        }
-        let meant = meant_key(settings, key);
-        if !is_sensitive(key) && !meant.as_deref().is_some_and(is_sensitive) {
-            return None;
-        }
-        let remedy = match meant {
-            Some(meant) => format!("write {} instead, or remove the variable", variable_of(&meant)),
-            None => "remove the variable, or use a setting from docs/CONFIG.md instead".to_owned(),
-        };
-        let problem = format!("{key} is unknown, but seems to affect security, identity or storage");
-        Some(refuse(variable, problem, remedy))
-    };
-    settings.iter().filter_map(refusal).flat_map(|errors| errors.0).collect()
+/// True if clients have this setting too, it does not concern security, and a broker would reject the value.
+/// An application in the same shell may need such a value, as in `KAFKA_COMPRESSION_TYPE=none`.
+fn is_client_value(key: &str, text: &str) -> bool {
+    let is_invalid = table::find_broker(key).is_some_and(|known| Value::parse(known, text).is_err());
+    is_invalid && !text.contains("${") && ClientKeyKind::of(key) == ClientKeyKind::Unrelated
 }
 
-/// True if the key contains one of the [`SENSITIVE_WORDS`].
-fn is_sensitive(key: &str) -> bool {
-    let key = format!(".{key}.");
-    SENSITIVE_WORDS.iter().any(|word| key.contains(&format!(".{word}.")))
+/// Returns an error for each of the [`REFUSED`] variables that is set.
+pub(crate) fn refusals(environment: &[(String, String)]) -> impl Iterator<Item = ConfigError> {
+    let set = REFUSED.iter().filter(move |(name, _)| value_of(environment, name).is_some());
+    set.map(|(name, remedy)| refuse(name, "Ottla does not support this variable", *remedy))
 }
 
-/// Returns the known key that was probably meant by an unknown one.
-fn meant_key(settings: &Settings, key: &str) -> Option<String> {
-    // `key_of` has turned underscores in listener names and hyphens in mechanism names into dots.
-    let mut repaired = key.replace(".scram.sha.", ".scram-sha-");
-    for listener in
-        endpoints(settings, "listeners").iter().chain(&endpoints(settings, "advertised.listeners"))
-    {
-        let name = format!("listener.name.{}.", listener.name.to_lowercase());
-        repaired = repaired.replace(&name.replace('_', "."), &name);
+fn refuse(variable: &str, problem: impl Into<String>, remedy: impl Into<String>) -> ConfigError {
+    let place = Origin::Variable(variable.into()).to_string();
+    ConfigError::Rule { place, problem: problem.into(), remedy: remedy.into() }
+}
+
+/// Returns the value of a variable, unless it is missing or empty.
+fn value_of<'a>(environment: &'a [(String, String)], variable: &str) -> Option<&'a String> {
+    environment.iter().find(|(name, text)| name == variable && !text.is_empty()).map(|(_, text)| text)
+}
+
+/// Gives the internal topics one replica by default.
+pub(crate) fn use_one_replica(settings: &mut Settings) {
+    for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
+        settings.set_default(&format!("{topic}.replication.factor"), "1");
     }
-    match table::find_broker(&repaired) {
-        Some(_) => Some(repaired),
-        None => crate::closest(key, table::of(Scope::Broker).map(|known| known.name)).map(str::to_owned),
-    }
-}
-
-fn refuse(variable: &str, problem: impl Into<String>, remedy: impl Into<String>) -> ConfigErrors {
-    error(Origin::Variable(variable.into()).to_string(), problem.into(), remedy.into())
-}
-
-fn error(place: String, problem: String, remedy: String) -> ConfigErrors {
-    ConfigErrors(vec![ConfigError::Rule { place, problem, remedy }])
+    settings.set_default("transaction.state.log.min.isr", "1");
+    settings.set_default("share.coordinator.state.topic.min.isr", "1");
 }
 
 /// Returns the trimmed text of a key, unless it is missing or blank.
-fn non_blank<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
+pub(crate) fn non_blank<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
     settings.text(key).map(str::trim).filter(|text| !text.is_empty())
 }
 
 /// Returns the non-empty entries of a comma-separated list.
-fn entries<'a>(settings: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(crate) fn entries<'a>(settings: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     settings.text(key).unwrap_or_default().split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 /// Parses a list of listeners, skipping malformed entries.
-fn endpoints(settings: &Settings, key: &str) -> Vec<Endpoint> {
+pub(crate) fn endpoints(settings: &Settings, key: &str) -> Vec<Endpoint> {
     entries(settings, key).filter_map(Endpoint::parse).collect()
 }
 

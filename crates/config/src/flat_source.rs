@@ -8,60 +8,30 @@ use std::collections::BTreeMap;
 
 use figment::{
     Error, Figment, Metadata, Profile, Provider,
-    value::{Dict, Map, Value, magic::Tagged},
+    value::{Dict, Map, Value},
 };
 
-use crate::{
-    origin::Origin,
-    settings::{Setting, Settings},
-};
+use crate::settings::Settings;
 
-/// A configuration source.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FlatSource {
-    /// Name of the source for figment. Must be unique among merged sources.
-    pub(crate) name: &'static str,
-    /// The keys that the source sets.
-    pub(crate) settings: BTreeMap<String, Setting>,
-}
-
-impl FlatSource {
-    pub(crate) fn new(name: &'static str) -> Self {
-        Self { name, settings: BTreeMap::new() }
-    }
-
-    /// Sets a key. Later calls override earlier ones.
-    pub(crate) fn set(&mut self, key: impl Into<String>, text: impl Into<String>, origin: Origin) {
-        self.settings.insert(key.into(), Setting { text: text.into(), origin });
-    }
-}
-
-impl Provider for FlatSource {
+impl Provider for Settings {
     fn metadata(&self) -> Metadata {
-        Metadata::named(self.name)
+        Metadata::named("settings")
     }
 
     fn data(&self) -> Result<Map<Profile, Dict>, Error> {
-        let values =
-            self.settings.iter().map(|(key, setting)| (key.clone(), Value::from(setting.text.clone())));
+        let values = self.iter().map(|(key, setting)| (key.to_owned(), Value::from(setting.text.clone())));
         Ok(Map::from([(Profile::Default, values.collect())]))
     }
 }
 
 /// Merges sources. Later ones override earlier ones.
-pub(crate) fn merge(sources: &[FlatSource]) -> Settings {
-    let figment = sources.iter().fold(Figment::new(), |figment, source| figment.merge(source.clone()));
-    let merged: BTreeMap<String, Tagged<String>> =
-        figment.extract().expect("every source gives a flat table of texts");
+pub(crate) fn merge(sources: &[Settings]) -> Settings {
+    let figment = sources.iter().fold(Figment::new(), |figment, source| figment.merge(source));
+    let merged: BTreeMap<String, String> = figment.extract().expect("every source is a flat table of texts");
     let mut settings = Settings::default();
-    for (key, value) in merged {
-        let name = figment.get_metadata(value.tag()).map(|metadata| metadata.name.as_ref());
-        let source = sources
-            .iter()
-            .rev()
-            .find(|source| name.is_none_or(|name| name == source.name) && source.settings.contains_key(&key));
-        let setting = &source.expect("the key came out of one of the sources").settings[&key];
-        settings.set(key, setting.text.clone(), setting.origin.clone());
+    for (key, text) in merged {
+        let last = sources.iter().rev().find_map(|source| source.get(&key)).expect("a source has the key");
+        settings.set(key, text, last.origin.clone());
     }
     settings
 }
@@ -69,14 +39,15 @@ pub(crate) fn merge(sources: &[FlatSource]) -> Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Origin;
 
     #[test]
     fn keeps_dotted_keys_apart_when_merging() {
-        let mut file = FlatSource::new("file");
+        let mut file = Settings::default();
         let place = |line| Origin::File { path: "f".into(), line };
         file.set("log.dir", "/d", place(1));
         file.set("log.dir.failure.timeout.ms", "1", place(2));
-        let mut arguments = FlatSource::new("arguments");
+        let mut arguments = Settings::default();
         arguments.set("log.dir", "/e", Origin::Argument);
         let merged = merge(&[file, arguments]);
         assert_eq!(merged.text("log.dir"), Some("/e"));

@@ -3,10 +3,14 @@
 use crate::{fields::fields, key::Scope, reader::ConfigReader, settings::Layers, table};
 
 pub(crate) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
-pub(crate) const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
+const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
 pub(crate) const STREAMS_ASSIGNORS: &str = "group.streams.assignors";
-pub(crate) const SHARE_ASSIGNORS: &str = "group.share.assignors";
+const SHARE_ASSIGNORS: &str = "group.share.assignors";
+const DESCRIPTION_PLUGIN: &str = "group.streams.topology.description.plugin.class";
 pub(crate) const MAX_BACKOFF: &str = "group.share.max.release.backoff.ms";
+
+/// The only plug-in for topology descriptions that Ottla implements.
+const IN_MEMORY_PLUGIN: &str = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
 
 /// Kafka's built-in assignors, as the setting that lists each, its short name, and its class relative to the
 /// package `org.apache.kafka.coordinator.group`.
@@ -64,8 +68,10 @@ fields! {
             BoundedDefault::read(from.layers, "streams", "task.offset.interval.ms")
         };
         acceptable_recovery_lag: i64 = "group.streams.acceptable.recovery.lag";
-        /// Only Kafka's in-memory plug-in is accepted.
-        description_plugin: Option<String> = "group.streams.topology.description.plugin.class";
+        /// `group.streams.topology.description.plugin.class`, if it names Kafka's in-memory plug-in.
+        description_plugin: Option<String> = {
+            from.layers.text(DESCRIPTION_PLUGIN).filter(|class| class == IN_MEMORY_PLUGIN)
+        };
     }
 }
 
@@ -162,15 +168,25 @@ pub(crate) fn limit_key(kind: &str, which: &str, name: &str) -> Option<&'static 
 
 /// Returns the short name of the assignor that `text`, an entry of the list `key`, refers to by name or
 /// class. `None` if it is not one of Kafka's built-in assignors.
-pub(crate) fn assignor(key: &str, text: &str) -> Option<&'static str> {
+fn assignor(key: &str, text: &str) -> Option<&'static str> {
     let short = text.strip_prefix("org.apache.kafka.coordinator.group.");
     let mut known = ASSIGNORS.into_iter();
     known.find(|&(list, name, class)| list == key && (name == text || short == Some(class))).map(|row| row.1)
 }
 
-/// Returns the names of the assignors in the list `key`.
+/// Returns the names of the built-in assignors in the list `key`, or the default list if there are none.
 pub(crate) fn assignors(layers: &Layers, key: &str) -> Vec<&'static str> {
-    layers.list(key).iter().filter_map(|text| assignor(key, text)).collect()
+    let named: Vec<_> = layers.list(key).iter().filter_map(|text| assignor(key, text)).collect();
+    let defaults = ASSIGNORS.iter().filter(|row| row.0 == key).map(|row| row.1);
+    if named.is_empty() { defaults.collect() } else { named }
+}
+
+/// True if `class`, an entry of the setting `key`, is an assignor or a plug-in for groups that Ottla lacks.
+pub(crate) fn lacks_class(key: &str, class: &str) -> bool {
+    match key {
+        CONSUMER_ASSIGNORS | STREAMS_ASSIGNORS | SHARE_ASSIGNORS => assignor(key, class).is_none(),
+        _ => key == DESCRIPTION_PLUGIN && class != IN_MEMORY_PLUGIN,
+    }
 }
 
 /// True if the broker serves groups of this protocol.

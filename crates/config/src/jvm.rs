@@ -1,8 +1,8 @@
 //! Java system properties that were meant for Kafka's JVM, such as `-Djavax.net.ssl.trustStore=...` in
 //! `KAFKA_OPTS`.
 //!
-//! Some of these properties restrict which clients or peers are trusted, so silently ignoring them would
-//! weaken security. Ottla either honors such a property or refuses to start.
+//! Some of these properties restrict which clients or peers are trusted. Ottla honors the common ones, and
+//! refuses to start with an option that could do so in a way that it cannot see.
 
 use crate::{
     KeyStoreConfig, TlsConfig,
@@ -25,68 +25,22 @@ const VARIABLES: &[&str] = &[
     "_JAVA_OPTIONS",
 ];
 
-/// Prefixes of options that name a file with more options.
-const OPTION_FILES: &[&str] = &["@", "-XX:VMOptionsFile="];
-
 const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 const TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
-const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
-const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
 
-/// Prefixes of Java's security-related properties. An unknown property with such a prefix is refused.
-const GUARDED: &[&str] = &[
-    "com.sun.net.ssl.",
-    "com.sun.security.",
-    "https.cipherSuites",
-    "https.protocols",
-    "java.security.",
-    "javax.net.ssl.",
-    "javax.security.",
-    "jdk.certpath.",
-    "jdk.disabled.",
-    "jdk.security.",
-    "jdk.tls.",
-    "jsse.",
-    "sun.security.",
+/// Prefixes of the options that prevent startup, each with advice. The files may distrust certificates, and
+/// the realm decides whose Kerberos principals become local users.
+const REFUSED: &[(&str, &str)] = &[
+    ("@", "write the options of this file into the variable"),
+    ("-XX:VMOptionsFile", "write the options of this file into the variable"),
+    ("-Djava.security.properties", "remove it if the restrictions in docs/tls.md are enough"),
+    ("-Djava.security.krb5.realm", "remove it, and name a file with the realm in -Djava.security.krb5.conf"),
 ];
 
-/// Properties that Ottla honors.
-const HONORED: &[&str] = &[
-    CHECK_REVOCATION,
-    "java.security.auth.login.config",
-    "java.security.krb5.conf",
-    TRUST_STORE,
-    "javax.net.ssl.trustStorePassword",
-    ALLOWED_URLS,
-    ALLOWED_MODULES,
-    DISALLOWED_MODULES,
-];
-
-/// Prefixes of properties that are safe to ignore, whatever their value.
-const HARMLESS: &[&str] = &[
-    // These choose where Java looks up revocation status. Ottla only uses the files in
-    // `ottla.ssl.crl.location`.
-    "com.sun.security.crl.",
-    "com.sun.security.enableCRLDP",
-    "com.sun.security.ocsp.",
-    // Ottla fetches no certificates, has no DHE, never renegotiates, and refuses client assertions.
-    "com.sun.security.enableAIAcaIssuers",
-    "jdk.tls.ephemeralDHKeySize",
-    "jdk.tls.rejectClientInitiatedRenegotiation",
-    "sun.security.ssl.allowUnsafeRenegotiation",
-    "org.apache.kafka.sasl.oauthbearer.allowed.files",
-    // Kafka's listeners do not use this key store, which is usually set for JMX.
-    "javax.net.ssl.keyStore",
-    // These choose among Java's implementations, or tune them.
-    "java.security.egd",
-    "javax.net.ssl.sessionCacheSize",
-    "javax.security.auth.useSubjectCredsOnly",
-    "jdk.tls.acknowledgeCloseNotify",
-    "jsse.enableSNIExtension",
-    "sun.security.jgss.lib",
-    "sun.security.jgss.native",
-];
+/// Prefixes of the properties that concern security and have no effect, but whose absence admits nobody.
+const IGNORED: &[&str] =
+    &["https.", "java.security.manager", "jdk.certpath.", "jdk.tls.", "org.apache.kafka.allowed."];
 
 /// The system properties in the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,17 +49,12 @@ pub struct JvmProperties {
     trust_store: Option<KeyStoreConfig>,
     checks_revocation: bool,
     allowed_urls: Option<Vec<String>>,
-    allowed_modules: Option<Vec<String>>,
-    disallowed_modules: Vec<String>,
 }
 
 impl JvmProperties {
     /// Reads the properties that Ottla honors.
     pub fn read(environment: &[(String, String)]) -> Self {
         let text = |name: &str| property(environment, name).map(str::to_owned);
-        let list = |name: &str| {
-            property(environment, name).map(|text| text.split(',').map(str::to_owned).collect::<Vec<_>>())
-        };
         let trust_store = text(TRUST_STORE).filter(|path| !path.is_empty()).map(|path| KeyStoreConfig {
             // As in Java, the file's content determines whether it is JKS or PKCS12.
             format: "JKS".into(),
@@ -116,9 +65,7 @@ impl JvmProperties {
         Self {
             trust_store,
             checks_revocation: text(CHECK_REVOCATION).is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
-            allowed_urls: list(ALLOWED_URLS),
-            allowed_modules: list(ALLOWED_MODULES),
-            disallowed_modules: list(DISALLOWED_MODULES).unwrap_or_default(),
+            allowed_urls: text(ALLOWED_URLS).map(|urls| urls.split(',').map(str::to_owned).collect()),
         }
     }
 
@@ -156,18 +103,6 @@ impl JvmProperties {
         Err(RuleViolation::new(key, problem, "add the URL to that property, or correct the setting"))
     }
 
-    /// Refuses a login module that the lists forbid. As in Kafka, a list of allowed modules takes precedence.
-    pub(crate) fn check_module(&self, key: &'static str, class: &str) -> Result<(), RuleViolation> {
-        let has = |list: &[String]| list.iter().any(|listed| listed == class);
-        let name = match &self.allowed_modules {
-            Some(allowed) if !has(allowed) => ALLOWED_MODULES,
-            None if has(&self.disallowed_modules) => DISALLOWED_MODULES,
-            _ => return Ok(()),
-        };
-        let problem = format!("the system property {name} does not allow the login module {class}");
-        Err(RuleViolation::new(key, problem, "change that property, or use another SASL mechanism"))
-    }
-
     /// Adds the JVM's default trust store to the options of an OAuth login module, unless the module has its
     /// own.
     pub(crate) fn apply_default_trust_store(&self, module: &mut LoginModule) {
@@ -191,58 +126,26 @@ pub(crate) fn property<'a>(environment: &'a [(String, String)], name: &str) -> O
     named.map(|(_, value)| value).last()
 }
 
-/// Returns an error for each restrictive option that Ottla does not honor. The errors omit the values, which
-/// may be passwords.
-pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
-    let refusal = |(variable, option): (&str, &str)| {
-        let (option_name, problem, remedy) =
-            match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
-                Some(begin) => (
-                    format!("{begin}FILE"),
-                    "Ottla does not read files with Java options, which may restrict clients",
-                    "write the options into the variable",
-                ),
-                None => {
-                    let (name, _) = split(option)?;
-                    let problem = "Ottla cannot honor this Java property, and ignoring it may be unsafe";
-                    (format!("-D{name}"), problem, remedy(name, property(environment, name)?)?)
-                }
-            };
-        let place = format!("environment variable {variable}: {option_name}");
-        Some(ConfigError::Rule { place, problem: problem.into(), remedy: remedy.into() })
-    };
-    options(environment).filter_map(refusal).collect()
+/// Returns an error for each [`REFUSED`] option. The errors omit the values, which may be passwords.
+pub(crate) fn refusals(environment: &[(String, String)]) -> impl Iterator<Item = ConfigError> {
+    options(environment).filter_map(|(variable, option)| {
+        let (name, remedy) = REFUSED.iter().find(|(prefix, _)| option.starts_with(*prefix))?;
+        Some(ConfigError::Rule {
+            place: format!("environment variable {variable}: {name}"),
+            problem: "Ottla cannot honor this Java option, which may restrict who can connect".into(),
+            remedy: (*remedy).into(),
+        })
+    })
 }
 
-/// Returns the advice for a property that is refused. `None` if Ottla may start with this value.
-fn remedy(name: &str, value: &str) -> Option<&'static str> {
-    let begins = |list: &[&str]| list.iter().any(|begin| name.starts_with(begin));
-    let is_guarded = begins(GUARDED) || name.starts_with("org.apache.kafka.") && name.contains("allowed");
-    if !is_guarded || HONORED.contains(&name) || begins(HARMLESS) || name.ends_with(".debug") {
-        return None;
-    }
-    let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
-    let (is_harmless, remedy) = match name {
-        "javax.net.ssl.trustStoreType" => {
-            (is(&["", "JKS", "JCEKS", "PKCS12"]), "convert the trust store to PKCS12")
-        }
-        "jdk.tls.client.protocols" | "jdk.tls.server.protocols" | "https.protocols" => (
-            value.is_empty() || value.contains("TLSv1.2") && value.contains("TLSv1.3"),
-            "remove it, and set ssl.enabled.protocols",
-        ),
-        "jdk.tls.client.cipherSuites" | "jdk.tls.server.cipherSuites" | "https.cipherSuites" => {
-            (value.is_empty(), "remove it, and set ssl.cipher.suites")
-        }
-        "java.security.krb5.realm" | "java.security.krb5.kdc" => {
-            (value.is_empty(), "remove it, and name a file with this setting in -Djava.security.krb5.conf")
-        }
-        // Without a value, this property turns the security manager on.
-        "java.security.manager" => {
-            (is(&["allow", "disallow"]), "remove it, and restrict the process instead")
-        }
-        _ => (value.is_empty(), "remove it if the restrictions in docs/tls.md and docs/sasl.md are enough"),
-    };
-    (!is_harmless).then_some(remedy)
+/// Returns a warning for each [`IGNORED`] property.
+pub(crate) fn warnings(environment: &[(String, String)]) -> impl Iterator<Item = String> {
+    options(environment).filter_map(|(variable, option)| {
+        let (name, _) = split(option)?;
+        let is_ignored = IGNORED.iter().any(|prefix| name.starts_with(*prefix));
+        is_ignored
+            .then(|| format!("environment variable {variable}: -D{name} has no effect: Ottla has no JVM"))
+    })
 }
 
 /// Returns all options in the JVM's order, each with its variable.

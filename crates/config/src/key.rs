@@ -138,11 +138,11 @@ pub enum UpdateMode {
 pub enum Status {
     /// The value takes effect.
     Implemented,
-    /// The value has no effect, because it tunes a part of Kafka that Ottla does not have. The description
-    /// says why.
+    /// The value has no effect, because it concerns a part of Kafka that Ottla does not have. The
+    /// description says why.
     NoEffect,
-    /// Ottla does not implement the setting, and ignoring it would be unsafe, so only the default and Kafka's
-    /// built-in classes are accepted.
+    /// Ottla does not implement the setting, and ignoring it could let somebody in or lose data, so only the
+    /// default is accepted.
     Unsupported,
 }
 

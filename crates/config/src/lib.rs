@@ -123,7 +123,7 @@ pub use origin::Origin;
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use overrides::{BrokerResource, Overrides};
 pub use pattern::Pattern;
-pub use placeholders::ReadFile;
+pub use placeholders::{KubernetesSecret, ReadFile, ReadKubernetesSecret};
 pub use reconfigure::validate_broker_change;
 pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StoreLocation};
 pub use rule::RuleViolation;

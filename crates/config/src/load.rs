@@ -1,19 +1,18 @@
 //! Loads a configuration from a file's text, the environment and arguments, and checks it.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     broker::BrokerConfig,
     environment::{self, bitnami::Bitnami, zookeeper},
     error::{ConfigError, ConfigErrors},
-    flat_source::{self, FlatSource},
+    flat_source,
     jaas::parse_file,
     jvm::{self, JvmProperties},
     key::{ConfigType, Key},
     memory_limit::MemoryLimit,
     origin::Origin,
-    overrides::Overrides,
-    placeholders::{ReadFile, Sources},
+    placeholders::{ReadFile, ReadKubernetesSecret, Sources},
     properties,
     settings::{Layers, Setting, Settings},
     table,
@@ -43,6 +42,8 @@ pub struct ConfigSources<'a> {
     pub jaas_file: Option<FileText<'a>>,
     /// Reads files for config providers. It is kept to resolve placeholders in dynamic configs later.
     pub files: ReadFile,
+    /// Reads Secrets for Strimzi's config provider. It is called only during the load.
+    pub kubernetes_secrets: Option<ReadKubernetesSecret>,
     /// The limit of the cgroup, or the memory of the machine.
     pub memory: MemoryLimit,
 }
@@ -63,27 +64,8 @@ pub struct LoadedConfig {
 /// # Errors
 /// All errors of the configuration. A syntax error in the file or an argument is reported alone.
 pub fn load(inputs: &ConfigSources<'_>) -> Result<LoadedConfig, ConfigErrors> {
-    let (mut settings, mut warnings) = merge_sources(inputs)?;
-    let mut errors = fill_placeholders(&mut settings, inputs);
-    if errors.is_empty() {
-        errors = check_values(&settings);
-    }
-    errors.extend(jvm::refusals(inputs.environment));
-    errors.extend(environment::refusals(&settings));
-    if !errors.is_empty() {
-        return Err(ConfigErrors(errors));
-    }
-    let layers = Layers::static_only(settings);
-    let broker = BrokerConfig::resolve(&layers)
-        .map_err(|violations| ConfigErrors::of_rules(violations, &layers.static_config))?;
-    // `resolve` must not make these checks, because it also validates dynamic changes, for which they have a
-    // different error message.
-    let violations = tiering::violations_in_defaults(&layers);
-    if broker.is_broker && !violations.is_empty() {
-        return Err(ConfigErrors::of_rules(violations, &layers.static_config));
-    }
-    warnings.extend(warnings::all(&broker));
-    Ok(LoadedConfig { settings: layers.static_config, broker, warnings })
+    let (loaded, errors) = inspect(inputs)?;
+    if errors.is_empty() { Ok(loaded) } else { Err(ConfigErrors(errors)) }
 }
 
 /// Like [`load`], but continues after errors, so that a configuration check can list all of them. Invalid
@@ -103,9 +85,10 @@ pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigEr
     invalid.retain(|error| !matches!(error, ConfigError::Value { key, .. } if has_error_for(&errors, key)));
     errors.extend(invalid);
     errors.extend(jvm::refusals(inputs.environment));
-    errors.extend(environment::refusals(&settings));
-    let broker = BrokerConfig::unchecked(settings).with_dynamic_configs(&Overrides::new(), &Overrides::new());
+    errors.extend(environment::refusals(inputs.environment));
+    let broker = BrokerConfig::with_violations(&Layers::static_only(settings));
     let mut violations = broker.violations.clone();
+    // These checks are separate, because they have a different error message for dynamic changes.
     if broker.is_broker {
         violations.extend(tiering::violations_in_defaults(&broker.layers));
     }
@@ -117,53 +100,51 @@ pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigEr
 
 /// Merges all sources. Returns their values, and the warnings about them.
 fn merge_sources(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
-    // The sources are in order of increasing precedence. The first holds the single-node defaults.
-    let mut sources = ["without a file", "file", "environment", "arguments"].map(FlatSource::new);
-    read_file(inputs.file, &mut sources[1])?;
-    read_arguments(inputs.overrides, &mut sources[3])?;
-    environment::read(inputs.environment, &mut sources[2]);
+    let [mut file, mut variables, mut arguments]: [Settings; 3] = Default::default();
+    read_file(inputs.file, &mut file)?;
+    read_arguments(inputs.overrides, &mut arguments)?;
+    let mut warnings = environment::read(inputs.environment, &mut variables);
+    warnings.extend(jvm::warnings(inputs.environment));
+    let mut settings = flat_source::merge(&[file, variables, arguments]);
     let bitnami = Bitnami::read(inputs.environment, inputs.files)?;
     if inputs.file.is_none() {
-        let given = flat_source::merge(&sources);
-        zookeeper::adapt(&given, &mut sources[2])?;
+        // Bitnami's defaults come first, because they depend on whether the operator has set listeners.
         if let Some(bitnami) = &bitnami {
-            bitnami.add_defaults(&given, &mut sources[2])?;
+            bitnami.add_defaults(&mut settings)?;
         }
-        single_node_defaults::add_defaults(&mut sources);
+        zookeeper::adapt(&mut settings);
+        single_node_defaults::add_defaults(&mut settings);
     }
-    let mut settings = flat_source::merge(&sources);
     sync_node_id_and_broker_id(&mut settings);
     settings.memory = inputs.memory;
     settings.jvm = JvmProperties::read(inputs.environment);
     if let Some(file) = inputs.jaas_file {
-        let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);
+        let error = |problem| ConfigError::LoginFile { path: file.path.into(), problem };
         settings.set_logins(parse_file(file.text).map_err(error)?);
     }
-    let warnings = match &bitnami {
-        Some(bitnami) => bitnami.add_security_settings(&mut settings)?,
-        None => Vec::new(),
-    };
+    if let Some(bitnami) = &bitnami {
+        warnings.extend(bitnami.add_security_settings(&mut settings)?);
+    }
     Ok((settings, warnings))
 }
 
-fn read_file(file: Option<FileText<'_>>, into: &mut FlatSource) -> Result<(), ConfigErrors> {
+fn read_file(file: Option<FileText<'_>>, into: &mut Settings) -> Result<(), ConfigErrors> {
     let Some(file) = file else { return Ok(()) };
     let path: Arc<str> = file.path.into();
-    let properties = properties::parse(file.text).map_err(|bad| {
-        ConfigErrors(vec![ConfigError::Escape { path: file.path.to_owned(), line: bad.line }])
-    })?;
+    let properties = properties::parse(file.text)
+        .map_err(|bad| ConfigError::Escape { path: file.path.to_owned(), line: bad.line })?;
     for property in properties {
         into.set(property.key, property.value, Origin::File { path: Arc::clone(&path), line: property.line });
     }
     Ok(())
 }
 
-fn read_arguments(overrides: &[String], into: &mut FlatSource) -> Result<(), ConfigErrors> {
+fn read_arguments(overrides: &[String], into: &mut Settings) -> Result<(), ConfigErrors> {
     for argument in overrides {
         let (key, value) = argument
             .split_once('=')
             .filter(|(key, _)| !key.trim().is_empty())
-            .ok_or_else(|| ConfigErrors(vec![ConfigError::Argument(key_part(argument))]))?;
+            .ok_or_else(|| ConfigError::Argument(key_part(argument)))?;
         into.set(key.trim(), value.trim(), Origin::Argument);
     }
     Ok(())
@@ -194,7 +175,12 @@ fn check_values(settings: &Settings) -> Vec<ConfigError> {
 /// Replaces the placeholders of config providers.
 fn fill_placeholders(settings: &mut Settings, inputs: &ConfigSources<'_>) -> Vec<ConfigError> {
     let sources = Sources { environment: inputs.environment.to_vec(), files: inputs.files };
-    let unfilled = settings.fill_placeholders(sources).into_iter();
+    let read = inputs.kubernetes_secrets.unwrap_or(|_, _| Err("Kubernetes is not available here".into()));
+    // Each Secret is read once, so that a certificate and its key come from the same version.
+    let mut known = BTreeMap::new();
+    let mut find =
+        |name: &str| known.entry(name.to_owned()).or_insert_with(|| read(inputs.environment, name)).clone();
+    let unfilled = settings.fill_placeholders(sources, &mut find).into_iter();
     let error = |(name, problem): (String, String)| {
         let key = table::find_broker(&name).unwrap_or(&table::UNKNOWN);
         let remedy = if name.ends_with(".class") {

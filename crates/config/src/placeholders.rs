@@ -4,6 +4,7 @@
 pub(crate) mod dynamic;
 
 use std::{
+    collections::BTreeMap,
     fmt,
     path::{Component, Path, PathBuf},
 };
@@ -14,6 +15,16 @@ use crate::properties;
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider";
+const STRIMZI_SECRETS: &str = "io.strimzi.kafka.KubernetesSecretConfigProvider";
+
+/// The values of a Kubernetes Secret by their keys, or the reason why it cannot be read.
+pub type KubernetesSecret = Result<BTreeMap<String, String>, String>;
+
+/// Reads the Kubernetes Secret `[NAMESPACE/]NAME`. The first argument is the environment.
+pub type ReadKubernetesSecret = fn(&[(String, String)], &str) -> KubernetesSecret;
+
+/// Returns the Kubernetes Secret `[NAMESPACE/]NAME`.
+pub(crate) type FindSecret<'a> = &'a mut dyn FnMut(&str) -> KubernetesSecret;
 
 /// Returns the text of a file, or the reason why it cannot be read.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +71,8 @@ impl Providers {
 
     /// Returns the value of a key with its placeholders replaced. `None` if the value stays as it is, which
     /// is always so for the settings of the providers themselves.
-    pub(crate) fn fill(&self, key: &str, text: &str) -> Result<Option<String>, String> {
-        if key.starts_with(PROVIDERS) { Ok(None) } else { replace(text, self) }
+    pub(crate) fn fill(&self, key: &str, text: &str, find: FindSecret<'_>) -> Result<Option<String>, String> {
+        if key.starts_with(PROVIDERS) { Ok(None) } else { replace(text, self, find) }
     }
 
     /// True if the key configures one of these providers.
@@ -70,6 +81,7 @@ impl Providers {
             let parameter = match provider.kind {
                 ProviderType::File | ProviderType::Directory => "param.allowed.paths",
                 ProviderType::Variable => "param.allowlist.pattern",
+                ProviderType::Kubernetes => "class",
             };
             ["class", parameter].iter().any(|end| key == format!("{PROVIDERS}.{}.{end}", provider.name))
         })
@@ -115,13 +127,15 @@ enum ProviderType {
     Directory,
     /// `${env:NAME}`: an environment variable.
     Variable,
+    /// `${secrets:NAMESPACE/NAME:KEY}`: a key of a Kubernetes Secret, as with Strimzi's provider.
+    Kubernetes,
 }
 
 /// A key whose value cannot be used, and the reason.
 pub(crate) type PlaceholderError = (String, String);
 
 /// Returns the text with its placeholders replaced, or `None` if no placeholder names a configured provider.
-fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> {
+fn replace(text: &str, providers: &Providers, find: FindSecret<'_>) -> Result<Option<String>, String> {
     let mut out = String::new();
     let mut rest = text;
     let mut is_changed = false;
@@ -132,7 +146,7 @@ fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> 
         });
         match provider {
             Some((provider, reference)) => {
-                out.push_str(&provider.value(reference, &providers.sources)?);
+                out.push_str(&provider.value(reference, &providers.sources, find)?);
                 is_changed = true;
             }
             None => out.extend(["${", inside, "}"]),
@@ -162,6 +176,7 @@ impl Provider {
             ".FileConfigProvider" => ProviderType::File,
             ".DirectoryConfigProvider" => ProviderType::Directory,
             ".EnvVarConfigProvider" => ProviderType::Variable,
+            _ if class.trim() == STRIMZI_SECRETS => ProviderType::Kubernetes,
             _ => {
                 let problem = format!("the config provider \"{class}\" is not supported");
                 return Err((key("class"), problem));
@@ -183,7 +198,8 @@ impl Provider {
     }
 
     /// Resolves a placeholder. `reference` is the part after the provider's name.
-    fn value(&self, reference: &str, Sources { environment, files }: &Sources) -> Result<String, String> {
+    fn value(&self, reference: &str, sources: &Sources, find: FindSecret<'_>) -> Result<String, String> {
+        let Sources { environment, files } = sources;
         if self.kind == ProviderType::Variable {
             let is_allowed = self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(reference));
             let found = environment.iter().find(|(name, _)| name == reference && is_allowed);
@@ -194,6 +210,10 @@ impl Provider {
         let (path, key) = reference
             .split_once(':')
             .ok_or_else(|| format!("a placeholder of {} needs a path", self.name))?;
+        if self.kind == ProviderType::Kubernetes {
+            let found = matching_values(find(path)?, key);
+            return found.ok_or_else(|| format!("the Secret {path} has no key {key}"));
+        }
         let path = Path::new(path);
         // A path with `..` could leave the allowed directories.
         let is_plain = path.components().all(|part| part != Component::ParentDir);
@@ -220,13 +240,22 @@ impl Provider {
     }
 }
 
+/// Joins the values whose keys match a pattern with `*` and `?`, such as `*.crt`. `None` if no key matches.
+fn matching_values(secret: BTreeMap<String, String>, pattern: &str) -> Option<String> {
+    let pattern = regex::escape(pattern).replace(r"\*", ".*").replace(r"\?", ".");
+    let pattern = Regex::new(&format!("^{pattern}$")).ok()?;
+    let matching = secret.into_iter().filter(|(key, _)| pattern.is_match(key));
+    matching.map(|(_, value)| value).reduce(|all, next| format!("{all}\n{next}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{Origin, Settings};
 
     const CONFIGURED: &[(&str, &str)] = &[
-        (PROVIDERS, "file, dir,env"),
+        (PROVIDERS, "file, dir,env,k8s"),
+        ("config.providers.k8s.class", STRIMZI_SECRETS),
         ("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
         ("config.providers.file.param.allowed.paths", "/run/secrets,/etc/x"),
         ("config.providers.dir.class", "org.apache.kafka.common.config.provider.DirectoryConfigProvider"),
@@ -247,7 +276,12 @@ mod tests {
         let environment =
             vec![("DB_USER".to_owned(), "ann".to_owned()), ("HOME".to_owned(), "/root".to_owned())];
         let sources = Sources { environment, files: ReadFile(read) };
-        match settings.fill_placeholders(sources).pop() {
+        let data = [("b.crt", "B"), ("a.crt", "A"), ("a.key", "K"), ("a-crt", "other")];
+        let mut find = |name: &str| match name {
+            "ns/tls" => Ok(data.into_iter().map(|(key, value)| (key.into(), value.into())).collect()),
+            _ => Err(format!("no Secret {name}")),
+        };
+        match settings.fill_placeholders(sources, &mut find).pop() {
             Some((key, problem)) => Err(format!("{key}: {problem}")),
             None => Ok(settings.text("a").expect("still there").to_owned()),
         }
@@ -258,6 +292,9 @@ mod tests {
         for (text, value) in [
             ("${file:/run/secrets/tls:password}", "se=cret"),
             ("${dir:/d:name}", "whole\n"),
+            ("${k8s:ns/tls:a.crt}", "A"),
+            ("${k8s:ns/tls:*.crt}", "A\nB"),
+            ("${k8s:ns/tls:?.key}", "K"),
             ("a${env:DB_USER}b${env:DB_USER}", "aannbann"),
             ("${vault:x} ${} $ {env:DB_USER} ${env", "${vault:x} ${} $ {env:DB_USER} ${env"),
         ] {
@@ -274,6 +311,8 @@ mod tests {
             ("${file:/etc/x}", "needs a path"),
             ("${dir:/d:../other}", "not the name of a file"),
             ("${dir:/d:other}", "no file /d/other"),
+            ("${k8s:ns/tls:crt}", "the Secret ns/tls has no key crt"),
+            ("${k8s:ns/other:a.crt}", "no Secret ns/other"),
             ("${env:HOME}", "no environment variable HOME"),
         ] {
             let refused = filled(text).expect_err(text);

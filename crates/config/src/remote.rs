@@ -18,6 +18,7 @@ use std::ops::RangeInclusive;
 pub use store_config::{StoreConfig, StoreLocation};
 
 use crate::{
+    environment::non_blank,
     fields::fields,
     key::{Key, Scope},
     origin::Origin,
@@ -192,11 +193,6 @@ fn metadata_key(name: &str) -> Option<PlugInKey> {
     let clients = ["common.client.", "producer.", "consumer.", "admin.", "consume.", "initialization."];
     let reason = "Ottla reaches the metadata topic with the broker's own connections";
     clients.iter().any(|client| rest.starts_with(client)).then_some(PlugInKey::Ignored(reason))
-}
-
-/// Returns the trimmed text of a key, unless it is missing or blank.
-fn non_blank<'a>(settings: &'a Settings, name: &str) -> Option<&'a str> {
-    settings.text(name).map(str::trim).filter(|text| !text.is_empty())
 }
 
 fn default_text(name: &str) -> &'static str {

@@ -11,6 +11,8 @@ pub struct RuleViolation {
     /// Advice for the operator.
     pub remedy: String,
     pub(crate) prefix: MessagePrefix,
+    /// True if Kafka would start, because it has a class that Ottla lacks or does not need the setting yet.
+    pub(crate) is_accepted_by_kafka: bool,
 }
 
 /// The prefix of the error message when a dynamic config is refused. It depends on which part of Kafka
@@ -28,7 +30,12 @@ pub(crate) enum MessagePrefix {
 impl RuleViolation {
     /// Creates a violation with Kafka's usual prefix, `requirement failed`.
     pub fn new(key: &'static str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { key, problem: problem.into(), remedy: remedy.into(), prefix: MessagePrefix::Requirement }
+        let prefix = MessagePrefix::Requirement;
+        Self { key, problem: problem.into(), remedy: remedy.into(), prefix, is_accepted_by_kafka: false }
+    }
+
+    pub(crate) fn accepted_by_kafka(self) -> Self {
+        Self { is_accepted_by_kafka: true, ..self }
     }
 
     pub(crate) fn with_prefix(self, prefix: MessagePrefix) -> Self {
@@ -40,5 +47,5 @@ impl RuleViolation {
 pub(crate) fn custom_class_violation(key: &'static str, class: &str, remedy: String) -> RuleViolation {
     let problem =
         format!("Java class {class} cannot be loaded, because this program is not written in Java.");
-    RuleViolation::new(key, problem, remedy)
+    RuleViolation::new(key, problem, remedy).accepted_by_kafka()
 }

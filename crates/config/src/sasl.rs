@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    bearer::{KEYS_URL, LOGIN_HANDLER, SERVER_HANDLER, TOKEN_URL, TokenSource, TokenValidationConfig},
+    bearer::{KEYS_URL, SERVER_HANDLER, TOKEN_URL, TokenSource, TokenValidationConfig},
     credentials::SaslCredentials,
     fields::FromValue,
     jaas::{JAAS, LoginModule, Secret, parse_module},
@@ -15,7 +15,7 @@ use crate::{
     mechanism::{SaslMechanism, known_names},
     placeholders::dynamic::is_password_option,
     reader::ConfigReader,
-    rule::RuleViolation,
+    rule::{RuleViolation, custom_class_violation},
     settings::Layers,
     table,
     value::Value,
@@ -34,6 +34,8 @@ pub struct SaslConfig {
     pub to_brokers: Option<Arc<SaslCredentials>>,
     /// Credentials for connections to controllers. `None` if those do not use SASL.
     pub to_controllers: Option<Arc<SaslCredentials>>,
+    /// A warning for each mechanism that is enabled, but that its listener cannot offer.
+    pub unavailable: Vec<String>,
 }
 
 /// SASL settings of a listener.
@@ -69,7 +71,8 @@ pub struct SaslMechanismConfig {
 }
 
 impl SaslConfig {
-    /// Returns a warning for each listener that accepts unsigned OAuth tokens.
+    /// Returns a warning for each listener that accepts unsigned OAuth tokens, and for each unavailable
+    /// mechanism.
     pub fn warnings(&self) -> Vec<String> {
         let accepts_unsigned =
             |config: &SaslMechanismConfig| config.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
@@ -83,7 +86,7 @@ impl SaslConfig {
                 prefixed(name, SaslMechanism::OauthBearer.name(), SERVER_HANDLER)
             )
         };
-        open.map(|(name, _)| warning(name)).collect()
+        open.map(|(name, _)| warning(name)).chain(self.unavailable.iter().cloned()).collect()
     }
 
     /// Reads the settings of each SASL listener and this node's own credentials, and adds their violations to
@@ -97,7 +100,12 @@ impl SaslConfig {
         let mut config = Self::default();
         for listener in listeners.listeners.iter().filter(|listener| listener.protocol.sasl()) {
             let name = &listener.endpoint.name;
-            config.listeners.insert(name.clone(), Arc::new(read_listener(layers, name, violations)));
+            let of_nodes = match listener.is_controller {
+                true => layers.text(TO_CONTROLLERS),
+                false if listeners.inter_broker.as_ref() == Some(name) => layers.text(BETWEEN_BROKERS),
+                false => None,
+            };
+            config.add_listener(layers, name, of_nodes.as_deref(), violations);
         }
         let mut credentials = |name: Option<&String>, key: &'static str| {
             let name = name.filter(|name| uses_sasl(name))?;
@@ -129,34 +137,47 @@ impl SaslConfig {
         }
         config
     }
+
+    /// Reads the enabled mechanisms of a listener. `of_nodes` is the one with which other nodes connect.
+    ///
+    /// A mechanism that lacks its login module or needs Java code is left out, which admits nobody. That is
+    /// only an error if nodes need the mechanism, or if no other one remains.
+    fn add_listener(
+        &mut self,
+        layers: &Layers,
+        listener: &str,
+        of_nodes: Option<&str>,
+        violations: &mut Vec<RuleViolation>,
+    ) {
+        let enabled = enabled_names(layers, listener);
+        let results: Vec<_> = enabled.iter().map(|name| read_mechanism(layers, listener, name)).collect();
+        let has_any = results.iter().any(Result::is_ok);
+        let mut mechanisms = Vec::new();
+        for (name, result) in enabled.iter().zip(results) {
+            match result {
+                Ok(mechanism) => mechanisms.push(mechanism),
+                Err(rule) if rule.is_accepted_by_kafka && has_any && of_nodes != Some(name.as_str()) => {
+                    let problem = rule.problem.trim_end_matches('.');
+                    let warning =
+                        format!("listener {listener} does not offer {name}: {problem}; {}", rule.remedy);
+                    self.unavailable.push(warning);
+                }
+                Err(rule) => violations.push(rule),
+            }
+        }
+        if enabled.is_empty() {
+            let problem = format!("listener {listener}: No SASL mechanisms are enabled");
+            let remedy = format!("set {} to some of {}", prefixed(listener, "", ENABLED), known_names());
+            violations.push(RuleViolation::new(ENABLED, problem, remedy));
+        }
+        let max_receive_bytes =
+            usize::from_value(of_listener(layers, listener, "", "sasl.server.max.receive.size"));
+        self.listeners.insert(listener.to_owned(), Arc::new(SaslListener { mechanisms, max_receive_bytes }));
+    }
 }
 
 fn enabled_names(layers: &Layers, listener: &str) -> Vec<String> {
     Vec::from_value(of_listener(layers, listener, "", ENABLED))
-}
-
-/// Reads the enabled mechanisms of a listener. A mechanism that is listed twice is kept once, and one with
-/// invalid settings is reported and left out.
-fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<RuleViolation>) -> SaslListener {
-    let enabled = enabled_names(layers, listener);
-    let mut mechanisms: Vec<SaslMechanismConfig> = Vec::new();
-    for name in &enabled {
-        match read_mechanism(layers, listener, name) {
-            Ok(rules) if mechanisms.iter().any(|known| known.mechanism == rules.mechanism) => {}
-            Ok(rules) => mechanisms.push(rules),
-            Err(rule) => rules.push(rule),
-        }
-    }
-    if enabled.is_empty() {
-        let remedy = format!("set {} to some of {}", prefixed(listener, "", ENABLED), known_names());
-        rules.push(RuleViolation::new(
-            ENABLED,
-            format!("listener {listener}: No SASL mechanisms are enabled"),
-            remedy,
-        ));
-    }
-    let bytes = of_listener(layers, listener, "", "sasl.server.max.receive.size");
-    SaslListener { mechanisms, max_receive_bytes: usize::from_value(bytes) }
 }
 
 fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslMechanismConfig, RuleViolation> {
@@ -164,7 +185,7 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslMec
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let error_context = format!("listener {listener}");
-    check_handler(layers, listener, mechanism, SERVER_HANDLER)?;
+    check_handler(layers, listener, mechanism)?;
     Ok(SaslMechanismConfig {
         mechanism,
         users: if mechanism == SaslMechanism::Plain { users(&module) } else { own_user(&module) },
@@ -196,7 +217,6 @@ fn read_credentials(
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let error_context = format!("listener {listener}");
-    check_handler(layers, listener, mechanism, LOGIN_HANDLER)?;
     let credentials = SaslCredentials::read(mechanism, &error_context, &module, &get)?;
     if matches!(&credentials, SaslCredentials::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..)))
     {
@@ -206,43 +226,32 @@ fn read_credentials(
 }
 
 /// Refuses a callback handler other than Kafka's default, because a custom class could reject users that
-/// Ottla would accept. As in Kafka, `key` only takes effect with the prefixes of both the listener and the
-/// mechanism.
-fn check_handler(
-    layers: &Layers,
-    listener: &str,
-    mechanism: SaslMechanism,
-    key: &'static str,
-) -> Result<(), RuleViolation> {
+/// Ottla would accept. As in Kafka, the setting only takes effect with the prefixes of both the listener and
+/// the mechanism.
+fn check_handler(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Result<(), RuleViolation> {
     let default = match mechanism {
         // OAuth has several built-in handlers, so `bearer.rs` checks the class.
         SaslMechanism::OauthBearer => return Ok(()),
-        _ if key == LOGIN_HANDLER => "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
         SaslMechanism::Plain => "plain.internals.PlainServerCallbackHandler",
         SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {
             "scram.internals.ScramServerCallbackHandler"
         }
         SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
     };
-    let setting = prefixed(listener, mechanism.name(), key);
+    let setting = prefixed(listener, mechanism.name(), SERVER_HANDLER);
     let class = layers.explicit_text(&setting).unwrap_or_default().trim();
     if class.is_empty() || class == format!("org.apache.kafka.common.security.{default}") {
         return Ok(());
     }
-    let problem =
-        format!("listener {listener}: the class {class} is not supported, because Ottla runs no Java code");
-    Err(RuleViolation::new(key, problem, format!("remove {setting}")))
+    Err(custom_class_violation(SERVER_HANDLER, class, format!("remove {setting}")))
 }
 
 /// Parses the name of a mechanism. `key` is the setting that names it, for the error message.
 fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, RuleViolation> {
     SaslMechanism::named(name).ok_or_else(|| {
         let setting = if key == ENABLED { prefixed(listener, "", key) } else { key.to_owned() };
-        RuleViolation::new(
-            key,
-            format!("listener {listener}: the SASL mechanism {name} is not supported"),
-            format!("set {setting} to {}", known_names()),
-        )
+        let problem = format!("the SASL mechanism {name} is not supported");
+        RuleViolation::new(key, problem, format!("set {setting} to {}", known_names())).accepted_by_kafka()
     })
 }
 
@@ -260,14 +269,13 @@ fn own_user(module: &LoginModule) -> BTreeMap<String, Secret> {
     user.into_iter().map(|(name, password)| (name.to_owned(), Secret(password.to_owned()))).collect()
 }
 
-/// Returns the login module of a mechanism on a listener, if the system properties allow the module.
+/// Returns the login module of a mechanism on a listener.
 pub(crate) fn login_module(
     layers: &Layers,
     listener: &str,
     mechanism: SaslMechanism,
 ) -> Result<LoginModule, RuleViolation> {
     let mut module = find_module(layers, listener, mechanism)?;
-    layers.static_config.jvm.check_module(JAAS, &module.class)?;
     if mechanism == SaslMechanism::OauthBearer {
         layers.static_config.jvm.apply_default_trust_store(&mut module);
     }
@@ -293,7 +301,7 @@ fn find_module(
         }
         return match module.class == class {
             true => Ok(module),
-            false => Err(refuse(format!("the login module {} is not supported", module.class))),
+            false => Err(custom_class_violation(JAAS, &module.class, remedy())),
         };
     }
     let own = format!("{}.KafkaServer", listener.to_lowercase());
@@ -303,7 +311,7 @@ fn find_module(
     module.cloned().ok_or_else(|| {
         let problem =
             format!("Could not find a 'KafkaServer' or '{own}' entry with {class} in the JAAS configuration");
-        RuleViolation::new(JAAS, problem, remedy())
+        RuleViolation::new(JAAS, problem, remedy()).accepted_by_kafka()
     })
 }
 
@@ -428,19 +436,36 @@ mod tests {
             (ScramSha512, SERVER_HANDLER, "scram.internals.ScramServerCallbackHandler"),
             (Gssapi, SERVER_HANDLER, "authenticator.SaslServerCallbackHandler"),
             (OauthBearer, SERVER_HANDLER, unsigned),
-            (Plain, LOGIN_HANDLER, "authenticator.AbstractLogin$DefaultLoginCallbackHandler"),
         ] {
             let full = format!("org.apache.kafka.common.security.{own}");
             assert_eq!(problems_of_handler(mechanism, key, &full), [""; 0]);
             let (_, short) = own.split_once('.').expect("a package");
             for foreign in [&format!("com.acme.{own}"), &format!("acme.{full}"), short] {
                 let problems = problems_of_handler(mechanism, key, foreign);
-                let refusal = format!("the class {foreign} is not supported");
+                let refusal = format!("class {foreign} cannot be loaded");
                 assert!(problems.len() == 1 && problems[0].contains(&refusal), "{foreign}: {problems:?}");
             }
         }
         let of_plain = "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler";
         assert_eq!(problems_of_handler(ScramSha256, SERVER_HANDLER, of_plain).len(), 1);
+    }
+
+    #[test]
+    fn leaves_out_a_mechanism_unless_nodes_need_it() {
+        let plain = format!("{PLAIN} username=a password=b;");
+        let [jaas, handler] = [JAAS, SERVER_HANDLER].map(|key| prefixed("CLIENTS", "PLAIN", key));
+        let enabled = (ENABLED, "PLAIN,EXTERNAL,SCRAM-SHA-512");
+        let file = format!("KafkaServer {{ {SCRAM}; }};");
+        let with_handler = [enabled, (jaas.as_str(), plain.as_str()), (handler.as_str(), "a.Ldap")];
+        for lines in [&[enabled][..], &[enabled, (jaas.as_str(), "a.Ldap required;")], &with_handler] {
+            let (config, problems) = read(lines, &file);
+            assert_eq!(problems, [""; 0]);
+            let [only] = &config.listeners["CLIENTS"].mechanisms[..] else { panic!("{config:?}") };
+            assert_eq!((only.mechanism, config.warnings().len()), (SaslMechanism::ScramSha512, 2));
+        }
+        let of_nodes = [("inter.broker.listener.name", "CLIENTS"), (BETWEEN_BROKERS, "PLAIN")];
+        assert_eq!(read(&[&with_handler[..], &of_nodes[..]].concat(), &file).1.len(), 1);
+        assert_eq!(read(&[enabled, (jaas.as_str(), "malformed")], &file).1.len(), 1, "as in Kafka");
     }
 
     #[test]
@@ -451,7 +476,7 @@ mod tests {
         let cases: [(&[(&str, &str)], &str); 7] = [
             (
                 &[("sasl.enabled.mechanisms", "PLAIN"), set, (handler, "com.example.Ldap")],
-                "the class com.example.Ldap is not supported",
+                "class com.example.Ldap cannot be loaded",
             ),
             (&[("sasl.enabled.mechanisms", "EXTERNAL")], "the SASL mechanism EXTERNAL is not supported"),
             (
@@ -461,7 +486,7 @@ mod tests {
             (&[("listener.name.clients.sasl.enabled.mechanisms", "")], "No SASL mechanisms are enabled"),
             (
                 &[("sasl.enabled.mechanisms", "PLAIN"), (set.0, "com.example.Ldap required;")],
-                "the login module com.example.Ldap is not supported",
+                "class com.example.Ldap cannot be loaded",
             ),
             (
                 &[("sasl.enabled.mechanisms", "PLAIN"), (set.0, "x")],

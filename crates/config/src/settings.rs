@@ -13,7 +13,7 @@ use crate::{
     origin::Origin,
     outdated,
     overrides::{BrokerResource, Overrides},
-    placeholders::{PlaceholderError, Providers, Sources, dynamic::Secrets},
+    placeholders::{FindSecret, PlaceholderError, Providers, Sources, dynamic::Secrets},
     synonyms, table,
     value::{Value, default_of},
 };
@@ -42,6 +42,17 @@ impl Settings {
     /// Sets a key and replaces its previous value.
     pub fn set(&mut self, name: impl Into<String>, text: impl Into<String>, origin: Origin) {
         self.by_name.insert(name.into(), Setting { text: text.into(), origin });
+    }
+
+    /// Sets a key to a default of Ottla's own, unless it has a value.
+    pub(crate) fn set_default(&mut self, name: &str, text: &str) {
+        if self.get(name).is_none() {
+            self.set(name, text, Origin::ZeroConfig);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.by_name.remove(name);
     }
 
     /// Sets the login contexts of the JAAS file, `java.security.auth.login.config`.
@@ -76,10 +87,14 @@ impl Settings {
 
     /// Replaces the placeholders of all configured providers. As in Kafka, other placeholders remain literal
     /// text. The providers are kept to resolve dynamic configs later.
-    pub(crate) fn fill_placeholders(&mut self, sources: Sources) -> Vec<PlaceholderError> {
+    pub(crate) fn fill_placeholders(
+        &mut self,
+        sources: Sources,
+        find: FindSecret<'_>,
+    ) -> Vec<PlaceholderError> {
         let (providers, mut problems) = Providers::read(&|key| self.text(key), sources);
         for (key, setting) in &mut self.by_name {
-            match providers.fill(key, &setting.text) {
+            match providers.fill(key, &setting.text, find) {
                 Ok(Some(text)) => setting.text = text,
                 Ok(None) => {}
                 Err(problem) => problems.push((key.clone(), problem)),

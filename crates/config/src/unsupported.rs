@@ -12,32 +12,12 @@ use crate::{
     value::{Value, default_of},
 };
 
-/// Kafka's built-in classes whose behavior Ottla implements, by setting and relative to the package
-/// `org.apache.kafka`.
-const BUILT_IN: &[(&str, &str)] = &[
-    ("ssl.engine.factory.class", "common.security.ssl.DefaultSslEngineFactory"),
-    ("sasl.login.class", "common.security.authenticator.DefaultLogin"),
-    ("sasl.login.class", "common.security.kerberos.KerberosLogin"),
-    ("sasl.login.class", "common.security.oauthbearer.internals.OAuthBearerRefreshingLogin"),
-    ("sasl.client.callback.handler.class", "common.security.authenticator.SaslClientCallbackHandler"),
-    ("sasl.client.callback.handler.class", "common.security.kerberos.KerberosClientCallbackHandler"),
-    (
-        "sasl.client.callback.handler.class",
-        "common.security.oauthbearer.internals.OAuthBearerSaslClientCallbackHandler",
-    ),
-    ("group.streams.topology.description.plugin.class", "server.streams.InMemoryTopologyDescriptionPlugin"),
-];
-
-/// True if Ottla implements the behavior of this class. No other Java class can be used.
-pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
-    let short = class.strip_prefix("org.apache.kafka.");
-    key.default_text() == Some(class) || short.is_some_and(|short| BUILT_IN.contains(&(key.name, short)))
-}
+/// Kafka's implementation of `ssl.engine.factory.class`. Naming it is the same as leaving the key unset.
+const DEFAULT_SSL_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
 
 /// True if `text` is an unsupported value for a key with the status `Unsupported`.
 pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
-    let text = text.trim();
-    !text.is_empty() && !is_built_in(key, text) && Value::parse(key, text).ok() != default_of(key)
+    !["", DEFAULT_SSL_ENGINE].contains(&text.trim()) && Value::parse(key, text).ok() != default_of(key)
 }
 
 /// Returns a violation for each `Unsupported` key that is set to an unsupported value, with or without a

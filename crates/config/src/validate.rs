@@ -10,7 +10,7 @@ use crate::{
     overrides::{BrokerResource, DynamicScopeError, Overrides, misplaced},
     settings::Layers,
     table, topic,
-    unsupported::is_built_in,
+    unsupported::is_unsupported,
     value::{Value, has_duplicates},
 };
 
@@ -82,16 +82,16 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         if has_duplicates(key, text) {
             return Err(format!("Configuration '{}' values must not be duplicated.", key.name));
         }
-        if key.kind == ConfigType::Class && !text.is_empty() && !is_built_in(key, text.trim()) {
+        let class = text.trim();
+        if key.kind == ConfigType::Class && !class.is_empty() && !class.starts_with("org.apache.kafka.") {
             let name = key.name;
-            let class = text.trim();
             return Err(format!(
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
             ));
         }
         Value::parse(key, text).map_err(|error| error.to_string())?;
         // Reject the value now, because the broker would refuse it at its next startup.
-        if key.status == crate::Status::Unsupported && crate::unsupported::is_unsupported(key, text) {
+        if key.status == crate::Status::Unsupported && is_unsupported(key, text) {
             return Err(format!("Ottla supports only the default of {}.", key.name));
         }
         Ok(())

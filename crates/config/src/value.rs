@@ -2,6 +2,8 @@
 
 use std::{collections::HashSet, fmt};
 
+use ottla_types::java_double;
+
 use crate::{
     duration::reset_duration_ms,
     key::{ConfigType, Key, Range},
@@ -218,23 +220,6 @@ fn read_double(text: &str) -> Option<f64> {
         return text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text).parse().ok();
     }
     matches!(unsigned, "NaN" | "Infinity").then(|| text.parse().ok())?
-}
-
-/// Prints as Java's `Double.toString`: decimal from 10^-3 to 10^7, otherwise with an exponent.
-fn java_double(value: f64) -> String {
-    if value.is_nan() {
-        return "NaN".into();
-    }
-    if value.is_infinite() {
-        return if value > 0.0 { "Infinity".into() } else { "-Infinity".into() };
-    }
-    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:E}");
-    let (digits, exponent) = text.split_once('E').expect("the format has an exponent");
-    let point = if digits.contains('.') { "" } else { ".0" };
-    format!("{digits}{point}E{exponent}")
 }
 
 /// Returns the default of a key, if it has one.

@@ -128,7 +128,7 @@ impl Change {
     fn form(self, request: &Request, error: Option<PageError>) -> Reply {
         let body = html! {
             h1 { (self.title) }
-            @if let Some(error) = &error { (html::alert(Tone::Bad, &html! { (error.text) })) }
+            @if let Some(error) = &error { (html::alert(Tone::Bad, &error.text)) }
             form.card.change method="post" action=(request.url()) {
                 input type="hidden" name="token" value=(request.token);
                 (self.fields)
@@ -160,7 +160,7 @@ impl Change {
         let id = format!("{:x}", (request.shared.dependencies.random)());
         let mut notices = request.shared.notices.lock();
         notices.0.truncate(MAX_NOTICES - 1);
-        notices.0.push_front((id.clone(), request.user.clone(), html::alert(Tone::Good, &notice)));
+        notices.0.push_front((id.clone(), request.user.clone(), html::alert(Tone::Good, notice)));
         let next = self.next.unwrap_or(self.back);
         Reply::to(format!("{next}{}done={id}", if next.contains('?') { '&' } else { '?' }))
     }

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use ottla_client::{Client, Destination, Error, Node, Topic, text};
-use ottla_codec::{
-    Request,
-    messages::{OttlaReportRequest, OttlaReportResponse},
-};
+use ottla_balancer_manager::CALL_TIMEOUT;
+use ottla_client::{Client, Destination, Error, Node, Topic};
+use ottla_codec::{Request, messages::OttlaReportRequest};
 pub(crate) use ottla_gatherer::contents::{Leaders, leaders, offsets, ranges};
 use ottla_report::Report;
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _};
@@ -39,7 +37,7 @@ impl<T> BrokerResponses<T> {
     pub(crate) fn warning(&self) -> Markup {
         let missing: Vec<_> = self.missing().map(|node| node.id).collect();
         let text = html! { "No answer from broker " (html::list(&missing)) ". Its values are missing from this page." };
-        html! { @if !missing.is_empty() { (html::alert(Tone::Warn, &text)) } }
+        html! { @if !missing.is_empty() { (html::alert(Tone::Warn, text)) } }
     }
 }
 
@@ -47,6 +45,15 @@ impl BrokerResponses<Report> {
     /// True if the user lacks the permission for a section of the report.
     pub(crate) fn denies(&self, section: i32) -> bool {
         self.all().any(|report| report.denied & section != 0)
+    }
+
+    /// Returns a warning if the lags of the groups of a topic may be incomplete.
+    pub(crate) fn unknown_groups_warning(&self, topic: &str) -> Markup {
+        let lacks = |report: &Report| {
+            report.lacks_groups || report.queues.iter().any(|it| it.topic == topic && it.load_error.is_some())
+        };
+        let text = "The progress of some groups is unknown at the moment. They may have unread records.";
+        html! { (self.warning()) @if self.all().any(lacks) { (html::alert(Tone::Warn, text)) } }
     }
 }
 
@@ -60,9 +67,7 @@ pub(crate) async fn query_all_brokers<R: Request<Response: ottla_codec::ErrorCod
     let mut nodes = client.cluster_with_fenced().await?.nodes;
     nodes.shared_sort_by_key(|node| node.id);
     let calls = nodes.iter().filter(|node| !node.fenced).map(async |node| {
-        let response = client
-            .once("console", Destination::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request)
-            .await;
+        let response = client.once("console", Destination::Node(node.id), CALL_TIMEOUT, &request).await;
         Some((node.id, read(response.ok()?.1)?))
     });
     let by_node = join_all(calls).await.into_iter().flatten().collect_tree();
@@ -77,27 +82,19 @@ pub(crate) async fn reports(
     sections: i32,
     name: Option<&str>,
 ) -> Result<BrokerResponses<Report>> {
-    query_all_brokers(
-        client,
-        |_| OttlaReportRequest { parts: sections, name: name.map(text), ..Default::default() },
-        |response| parse(&response),
-    )
-    .await
+    let (nodes, snapshot) = ottla_gatherer::gather(client, sections, name).await?;
+    Ok(BrokerResponses { nodes, by_node: snapshot.reports })
 }
 
 /// Returns the selected report sections from any one broker.
 pub(crate) async fn any_report(client: &Client, sections: i32) -> Result<Report> {
     let request = |_| OttlaReportRequest { parts: sections, ..Default::default() };
     let report = client.call("report", Destination::Any, request, |_, response| {
-        Error::check(response.error_code, None).map(|()| parse(&response))
+        Error::check(response.error_code, None).map(|()| serde_json::from_slice(&response.report).ok())
     });
     report.await?.ok_or_else(|| {
         PageError::invalid("A broker has sent a malformed report. Check that all nodes run the same version.")
     })
-}
-
-fn parse(response: &OttlaReportResponse) -> Option<Report> {
-    serde_json::from_slice(&response.report).ok()
 }
 
 /// Returns one topic.

@@ -8,7 +8,7 @@ mod text;
 use std::ops::Range;
 
 pub(crate) use diff::difference;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Markup, Render, html};
 use ottla_mirror_state::stored::Mirror;
 use ottla_security_core::Principal;
 pub(crate) use prefix::with_prefix;
@@ -110,7 +110,7 @@ pub(crate) fn error_page(error: PageError) -> Reply {
         400 => "Invalid request",
         _ => "Not available",
     };
-    let body = html! { h1 { (title) } (alert(Tone::Bad, &html! { (error.text) })) };
+    let body = html! { h1 { (title) } (alert(Tone::Bad, &error.text)) };
     Reply::Page { status: error.status, title: title.into(), body }
 }
 
@@ -140,13 +140,8 @@ pub(crate) fn live(part: &Markup) -> Markup {
     html! { div #live { (part) } p.hint { button #pause hidden { "Pause updates" } } }
 }
 
-pub(crate) fn alert(tone: Tone, text: &Markup) -> Markup {
+pub(crate) fn alert(tone: Tone, text: impl Render) -> Markup {
     html! { div class={ "alert " (tone.class()) } role=(if tone == Tone::Bad { "alert" } else { "status" }) { (text) } }
-}
-
-/// Returns a warning that describes what a change destroys.
-pub(crate) fn harm(text: &Markup) -> Markup {
-    alert(Tone::Warn, text)
 }
 
 pub(crate) fn badge(tone: Tone, text: &str) -> Markup {

@@ -18,7 +18,6 @@
 
 mod change;
 mod cluster;
-mod contents;
 mod counts;
 mod guard;
 mod history;

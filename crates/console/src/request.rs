@@ -21,7 +21,7 @@ use std::{
 
 use axum::http::StatusCode;
 use maud::Markup;
-use ottla_client::{CallError, Client, ClientOptions, Error, PeerOptions, text};
+use ottla_client::{Client, ClientOptions, Error, PeerOptions, text};
 use ottla_codec::messages::OttlaActAsRequest;
 use ottla_http::RemoteClient;
 use ottla_security_core::{Principal, relay};
@@ -120,6 +120,8 @@ impl PageError {
 impl From<Error> for PageError {
     fn from(error: Error) -> Self {
         use ErrorCode as Code;
+        let is_setup =
+            matches!(error, Error::Handshake { .. } | Error::Authentication { .. } | Error::Malformed { .. });
         let (status, remedy) = match error.code() {
             Code::CLUSTER_AUTHORIZATION_FAILED
             | Code::TOPIC_AUTHORIZATION_FAILED
@@ -132,13 +134,7 @@ impl From<Error> for PageError {
                 (StatusCode::CONFLICT, " Stop the group's members first.")
             }
             Code::SECURITY_DISABLED => (StatusCode::CONFLICT, " Set authorizer.class.name to use ACLs."),
-            _ if matches!(
-                error,
-                Error::Handshake { .. } | Error::Authentication { .. } | Error::Malformed { .. }
-            ) =>
-            {
-                (StatusCode::SERVICE_UNAVAILABLE, "")
-            }
+            _ if is_setup => (StatusCode::SERVICE_UNAVAILABLE, ""),
             _ if error.clone().retriable_if_temporary().is_retriable() => {
                 (StatusCode::SERVICE_UNAVAILABLE, " The overview shows which nodes are down.")
             }
@@ -223,6 +219,12 @@ impl Request {
     /// Returns a value, or a default in place of an empty one.
     pub(crate) fn param_or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
         Some(self.text(name)).filter(|text| !text.is_empty()).unwrap_or(default)
+    }
+
+    /// Returns a value that must not be empty.
+    pub(crate) fn required_text(&self, name: &str) -> Result<&str> {
+        let text = Some(self.text(name)).filter(|text| !text.is_empty());
+        text.ok_or_else(|| PageError::invalid(format!("Enter a {name}.")))
     }
 
     /// Parses a numeric parameter. Returns `None` if it is missing or empty.
@@ -351,5 +353,11 @@ impl Request {
             words.extend(["--command-config", "client.properties"]);
         }
         words.iter().chain(arguments).map(|word| html::quoted(word)).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Same as [`command`](Self::command), but ends with `names`, which may look like options.
+    pub(crate) fn command_on(&self, tool: &str, options: &[&str], names: &[&str]) -> String {
+        let end_of_options = names.iter().any(|name| name.starts_with('-')).then_some("--");
+        self.command(tool, &[options, end_of_options.as_slice(), names].concat())
     }
 }

@@ -193,10 +193,8 @@ async fn admit(
     if has_effect && !constant_time_eq(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
-    if ["topic", "group", "id", "to", "partition"]
-        .iter()
-        .any(|name| request.text(name).len() > i16::MAX as usize)
-    {
+    let names = ["topic", "group", "id", "to", "partition"].map(|name| request.text(name));
+    if names.iter().any(|name| name.len() > i16::MAX as usize) {
         return Err((StatusCode::BAD_REQUEST, "The name is longer than Kafka's protocol allows."));
     }
     Ok((request, if is_large { upload } else { None }))
@@ -244,12 +242,9 @@ async fn render(page: Page, request: &Request) -> Response {
             let attributes = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
             let session = session.map(|id| format!("{}={id}; {attributes}", request.shared.cookie));
             let priority_token = matches!(request.login, Some(Ok(_))).then(|| {
-                let priority_token =
-                    request.shared.dependencies.authenticator.priority_token(request.text("user"));
-                format!(
-                    "{}={priority_token}; Max-Age={PRIORITY_COOKIE_SECONDS}; {attributes}",
-                    priority_cookie_name(&request.shared)
-                )
+                let token = request.shared.dependencies.authenticator.priority_token(request.text("user"));
+                let name = priority_cookie_name(&request.shared);
+                format!("{name}={token}; Max-Age={PRIORITY_COOKIE_SECONDS}; {attributes}")
             });
             let cookies = session.into_iter().chain(priority_token).filter_map(|text| text.parse().ok());
             response.headers_mut().extend(cookies.map(|value| (header::SET_COOKIE, value)));

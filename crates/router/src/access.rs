@@ -8,7 +8,11 @@ use std::fmt;
 
 use arc_swap::ArcSwap;
 use ottla_codec::api;
-use ottla_security_core::acl::{Authorizer, Operation, Operations, Resource, ResourceKind, java_address};
+use ottla_security_core::acl::{
+    Authorizer,
+    Operation::{self, *},
+    Operations, Resource, ResourceKind, java_address,
+};
 use ottla_types::ErrorCode;
 use tracing::{debug, info, trace};
 
@@ -117,20 +121,34 @@ impl RequestContext {
     fn decide(&self, operation: Operation, resource: Resource<'_>, uses: usize, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         let decision = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
-        let line = AuthorizerLogLine {
-            ctx: self,
-            allowed: decision.allowed,
-            operation,
-            resource,
-            uses,
-            rule: &decision,
-        };
+        let line = || self.log_line(decision.allowed, operation, resource, uses, &decision);
         match (decision.allowed, is_asked_for) {
-            (false, true) => info!(target: LOGGER, "{line}"),
-            (true, true) => debug!(target: LOGGER, "{line}"),
-            (_, false) => trace!(target: LOGGER, "{line}"),
+            (false, true) => info!(target: LOGGER, "{}", line()),
+            (true, true) => debug!(target: LOGGER, "{}", line()),
+            (_, false) => trace!(target: LOGGER, "{}", line()),
         }
         decision.allowed
+    }
+
+    /// Returns a log line as Kafka's authorizer writes it.
+    fn log_line(
+        &self,
+        allowed: bool,
+        operation: Operation,
+        resource: Resource<'_>,
+        uses: usize,
+        rule: &dyn fmt::Display,
+    ) -> String {
+        format!(
+            "Principal = {} is {} operation = {operation} from host = {} on resource = {}:LITERAL:{} for \
+             request = {} with resourceRefCount = {uses} based on rule {rule}",
+            self.principal,
+            if allowed { "Allowed" } else { "Denied" },
+            java_address(&self.peer.ip()),
+            resource.kind.name(),
+            resource.name,
+            api::by_key(self.api_key).map_or("a private request", |api| api.name),
+        )
     }
 
     /// True if the client may do the operation on at least one resource of a type.
@@ -177,59 +195,11 @@ impl RequestContext {
 pub(crate) const OMITTED: i32 = i32::MIN;
 
 // The operations that responses can list as authorized, for each kind of resource.
-const TOPIC: Operations = Operations::of(&[
-    Operation::Read,
-    Operation::Write,
-    Operation::Create,
-    Operation::Delete,
-    Operation::Alter,
-    Operation::Describe,
-    Operation::DescribeConfigs,
-    Operation::AlterConfigs,
-]);
-const CLUSTER: Operations = Operations::of(&[
-    Operation::Create,
-    Operation::Alter,
-    Operation::Describe,
-    Operation::ClusterAction,
-    Operation::DescribeConfigs,
-    Operation::AlterConfigs,
-    Operation::IdempotentWrite,
-]);
-const GROUP: Operations = Operations::of(&[
-    Operation::Read,
-    Operation::Delete,
-    Operation::Describe,
-    Operation::DescribeConfigs,
-    Operation::AlterConfigs,
-]);
-
-/// A log line as Kafka's authorizer writes it.
-struct AuthorizerLogLine<'a> {
-    ctx: &'a RequestContext,
-    allowed: bool,
-    operation: Operation,
-    resource: Resource<'a>,
-    uses: usize,
-    rule: &'a dyn fmt::Display,
-}
-
-impl fmt::Display for AuthorizerLogLine<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { ctx, allowed, operation, resource, uses, rule } = self;
-        write!(
-            f,
-            "Principal = {} is {} operation = {operation} from host = {} on resource = {}:LITERAL:{} for request = {} with \
-             resourceRefCount = {uses} based on rule {rule}",
-            ctx.principal,
-            if *allowed { "Allowed" } else { "Denied" },
-            java_address(&ctx.peer.ip()),
-            resource.kind.name(),
-            resource.name,
-            api::by_key(ctx.api_key).map_or("a private request", |api| api.name),
-        )
-    }
-}
+const TOPIC: Operations =
+    Operations::of(&[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]);
+const CLUSTER: Operations =
+    Operations::of(&[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]);
+const GROUP: Operations = Operations::of(&[Read, Delete, Describe, DescribeConfigs, AlterConfigs]);
 
 #[cfg(test)]
 mod tests {
@@ -264,17 +234,8 @@ mod tests {
     #[test]
     fn log_line_names_client_resource_and_rule() {
         let ctx = context(0, 9);
-        let operation = Operation::Write;
-        let line = AuthorizerLogLine {
-            ctx: &ctx,
-            allowed: false,
-            operation,
-            resource: Resource::topic("t"),
-            uses: 1,
-            rule: &"DefaultDeny",
-        };
         assert_eq!(
-            line.to_string(),
+            ctx.log_line(false, Operation::Write, Resource::topic("t"), 1, &"DefaultDeny"),
             "Principal = User:ANONYMOUS is Denied operation = WRITE from host = 127.0.0.1 on resource = Topic:LITERAL:t \
              for request = Produce with resourceRefCount = 1 based on rule DefaultDeny"
         );

@@ -14,33 +14,27 @@
 
 pub(crate) mod passwords;
 
-use std::sync::Arc;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use ottla_codec::{
-    Encodable, StrBytes, api, header,
-    messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse},
-};
+use ottla_codec::{Encodable, api, header};
 use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
-use ottla_metadata::ImageCell;
-use ottla_net::blocking::block_in_place;
-use ottla_net::{CallOutcome, Frame};
+use ottla_net::{CallOutcome, Frame, blocking::block_in_place};
 use ottla_sasl_providers::kerberos;
 use ottla_security_core::sasl::{
     Authentication, AuthenticationFailure, Random, SaslContext, Stage, TokenError, scram::TokenCredentials,
 };
-use ottla_types::{Clock, ErrorCode, millis};
+use ottla_types::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{debug, info};
 
 use crate::{
-    Handler, Session, SigningKeys,
+    Session, SigningKeys,
     api::{
         sasl_authenticate::{SaslAuthenticate, has_lifetime},
         sasl_handshake::SaslHandshake,
     },
+    prelude::*,
 };
 
 /// Authenticates clients with the current configuration and credentials.

@@ -7,7 +7,7 @@
 pub(crate) mod telemetry_client;
 
 use std::sync::{
-    Arc, OnceLock,
+    OnceLock,
     atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
@@ -15,7 +15,7 @@ use ottla_metrics::{ClientSoftware, ClientSoftwareGuard, SoftwareCounts};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-use crate::api::ottla_act_as::ConsoleUser;
+use crate::{api::ottla_act_as::ConsoleUser, prelude::*};
 
 type AtClose = Box<dyn FnOnce() + Send>;
 
@@ -35,7 +35,7 @@ pub struct ClientState {
     /// Set if this is a connection of Ottla's web console, to the user and browser on whose behalf it sends
     /// requests (ADR 0034).
     pub(crate) user: OnceLock<Box<ConsoleUser>>,
-    at_close: Mutex<[Option<AtClose>; 2]>,
+    at_close: Mutex<CloseCallbacks>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
     paused_until: AtomicI64,
     /// Monotonic time in milliseconds until which the connection stays open, even if it is idle.
@@ -54,18 +54,7 @@ impl ClientState {
     /// software is known.
     #[must_use]
     pub fn new(counts: Arc<SoftwareCounts>, listener: Arc<str>) -> Arc<Self> {
-        Arc::new(Self {
-            counts,
-            listener,
-            software: OnceLock::new(),
-            user: OnceLock::new(),
-            at_close: Mutex::default(),
-            paused_until: AtomicI64::new(0),
-            open_until: AtomicI64::new(0),
-            has_verified_node: AtomicBool::new(false),
-            is_proxied: AtomicBool::new(false),
-            unknown_refusals_until: AtomicI64::new(0),
-        })
+        Arc::new(Self { counts, listener, ..Self::default() })
     }
 
     /// Returns the client's software, if its ApiVersions request had one.
@@ -123,18 +112,22 @@ impl ClientState {
 
     /// True if a close callback is registered for this purpose.
     pub(crate) fn has_at_close(&self, purpose: CloseCallbackKind) -> bool {
-        self.at_close.lock()[purpose as usize].is_some()
+        self.at_close.lock().0[purpose as usize].is_some()
     }
 
     /// Calls `run` when the connection has closed. Replaces an earlier callback with the same purpose.
     pub(crate) fn at_close(&self, purpose: CloseCallbackKind, run: impl FnOnce() + Send + 'static) {
-        self.at_close.lock()[purpose as usize] = Some(Box::new(run));
+        self.at_close.lock().0[purpose as usize] = Some(Box::new(run));
     }
 }
 
-impl Drop for ClientState {
+/// One callback for each [`CloseCallbackKind`]. They run when the connection's state is dropped.
+#[derive(Default)]
+struct CloseCallbacks([Option<AtClose>; 2]);
+
+impl Drop for CloseCallbacks {
     fn drop(&mut self) {
-        self.at_close.get_mut().iter_mut().filter_map(Option::take).for_each(|run| run());
+        self.0.iter_mut().filter_map(Option::take).for_each(|run| run());
     }
 }
 

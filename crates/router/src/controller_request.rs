@@ -7,26 +7,26 @@
 use std::{
     future::{pending, poll_fn},
     marker::PhantomData,
-    ops::RangeInclusive,
-    sync::Arc,
     task::Poll,
-    time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{ErrorCodes, Request};
 use ottla_controller_core::{Controller, Metered, RequestSender, WithSender};
 use ottla_membership::quorum;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_state_machine::CoreRequest;
-use ottla_types::{ApiError, ErrorCode};
 
-use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};
+use crate::{Throttled, access::denied::denied, prelude::*};
 
 /// A request that only the active controller can answer. Brokers forward such requests (KIP-590).
-pub trait ControllerRequest:
+pub(crate) trait ControllerRequest:
     Request<Response: ErrorCodes + Throttled + Send + Sync + 'static> + Clone + Send + Sync + 'static
 {
+    /// The supported versions.
+    const SUPPORTED: RangeInclusive<i16>;
+    /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor
+    /// deletes partitions (KIP-599).
+    const QUOTA_ERRORS_FROM: Option<i16> = None;
     /// False if the metadata image does not show the request's effect. If true, a broker sends the response
     /// only after its own image has the change.
     const CHANGES_METADATA: bool = true;
@@ -41,10 +41,16 @@ pub trait ControllerRequest:
         })
     }
 
-    /// Returns the reason if Kafka would fail to parse the request. The connection is then closed, as in
-    /// Kafka.
-    fn malformed(&self) -> Option<&'static str> {
+    /// Returns a reply if the node that receives the request must neither forward nor execute it. The
+    /// controller repeats this check.
+    fn check_on_arrival(&self, _: &RequestContext) -> Option<Reply<Self::Response>> {
         None
+    }
+
+    /// Returns an error if [`OnController`] must reject the request instead of submitting it.
+    fn precheck(&self, _: &RequestContext) -> Option<ApiError> {
+        // Kafka's controller does not start a request whose timeout has already expired.
+        (self.time_limit() == Some(Duration::ZERO)).then(|| ErrorCode::REQUEST_TIMED_OUT.into())
     }
 
     /// Returns the response that refuses the whole request.
@@ -58,21 +64,12 @@ pub trait ControllerRequest:
 }
 
 /// A [`ControllerRequest`] that maps to a single controller command.
-pub trait CommandRequest:
+pub(crate) trait CommandRequest:
     ControllerRequest + CoreRequest<Controller, Output = <Self as Request>::Response>
 {
-    /// The supported versions.
-    const SUPPORTED: RangeInclusive<i16>;
-    /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor
-    /// deletes partitions (KIP-599).
-    const QUOTA_ERRORS_FROM: Option<i16> = None;
-
-    /// Returns an error if the request must be rejected before it reaches the controller.
-    fn precheck(&self, _: &RequestContext) -> Option<ApiError> {
-        // Kafka's controller does not start a request whose timeout has already expired.
-        (self.time_limit() == Some(Duration::ZERO)).then(|| ErrorCode::REQUEST_TIMED_OUT.into())
-    }
 }
+
+impl<R: ControllerRequest + CoreRequest<Controller, Output = <R as Request>::Response>> CommandRequest for R {}
 
 /// A pending decision of the controller or its quorum.
 ///
@@ -170,8 +167,8 @@ impl<R: CommandRequest> Handler for OnController<R> {
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        if let Some(reason) = request.malformed() {
-            return Reply::Close(reason.into());
+        if let Some(refused) = request.check_on_arrival(ctx) {
+            return refused;
         }
         if let Some(error) = request.precheck(ctx) {
             return Reply::Now(request.refuse(ctx.api_version, &error));

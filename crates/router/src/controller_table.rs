@@ -1,27 +1,20 @@
 //! The dispatch table of a controller's listeners, with one line per API.
 
-use std::sync::Arc;
-
-use ottla_codec::messages::{
-    CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
-};
 use ottla_config::{BrokerConfig, Settings};
 use ottla_controller_core::supported_features;
-use ottla_metadata::ImageCell;
 use ottla_security_core::quotas::Quotas;
-use ottla_types::{Clock, NodeId};
+use ottla_types::Clock;
 
 use crate::{
-    BrokerConnections, DispatchTable, Handler, Loggers, MetadataLogView, Quorum, SupportedApi,
-    api::*,
+    BrokerConnections, DispatchTable, Loggers, MetadataLogView, SupportedApi,
+    api::{incremental_alter_configs::IncrementalAlterConfigs, *},
     configs::direct::ControllerConfigs,
     controller_request::OnController,
-    quorum::quorum_leader::QuorumLeader,
-    quorum::voters::Voters,
+    prelude::*,
+    quorum::{quorum_leader::QuorumLeader, voters::Voters},
     quotas::QuotaMeter,
     revocations::{AwaitBackup, ConfirmBackup},
     table::{ApiRegistration, all_served},
-    text::wire,
     tokens::TokensOnController,
 };
 
@@ -79,7 +72,7 @@ fn private_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
-        line(|s| ottla_alter_mirror::OttlaAlterMirror::new(s.quorum.clone())),
+        line(command::<OttlaAlterMirrorRequest>),
         line(|s| {
             let sender = s.raft_sender.clone();
             let connections = s.broker_connections.clone();
@@ -118,6 +111,14 @@ fn awaiting_backup<H>(s: &ControllerServices, inner: H) -> AwaitBackup<H> {
 
 fn voters(s: &ControllerServices) -> Voters {
     Voters::new(s.quorum.clone(), &s.cluster_id, &s.config)
+}
+
+fn command<R>(s: &ControllerServices) -> OnController<R> {
+    OnController::new(s.quorum.clone())
+}
+
+fn configs<R>(s: &ControllerServices) -> ControllerConfigs<R> {
+    ControllerConfigs { controller: command(s), image: s.image.clone() }
 }
 
 /// All lines except Envelope, which needs the others.
@@ -162,7 +163,7 @@ fn quorum_lines() -> Vec<ApiRegistration<ControllerServices>> {
         line(|s| add_raft_voter::AddRaftVoter(voters(s))),
         line(|s| remove_raft_voter::RemoveRaftVoter(voters(s))),
         line(|s| update_raft_voter::UpdateRaftVoter::new(voters(s), s.image.clone())),
-        line(|s| controller_registration::ControllerRegistration::new(s.quorum.clone())),
+        line(command::<ControllerRegistrationRequest>),
     ]
 }
 
@@ -177,9 +178,9 @@ fn broker_lines() -> Vec<ApiRegistration<ControllerServices>> {
             image: s.image.clone(),
         }),
         line(|s| broker_heartbeat::BrokerHeartbeat::new(s.quorum.clone(), s.broker_connections.clone())),
-        line(|s| alter_partition::AlterPartition::new(s.quorum.clone())),
-        line(|s| allocate_producer_ids::AllocateProducerIds::new(s.quorum.clone())),
-        line(|s| assign_replicas_to_dirs::AssignReplicasToDirs::new(s.quorum.clone())),
+        line(command::<AlterPartitionRequest>),
+        line(command::<AllocateProducerIdsRequest>),
+        line(command::<AssignReplicasToDirsRequest>),
     ]
 }
 
@@ -187,44 +188,32 @@ fn broker_lines() -> Vec<ApiRegistration<ControllerServices>> {
 fn operator_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| awaiting_backup(s, create_acls::CreateAcls::new(s.quorum.clone()))),
-        line(|s| awaiting_backup(s, delete_acls::DeleteAcls::new(s.quorum.clone()))),
-        line(|s| create_topics::CreateTopics::new(s.quorum.clone())),
+        line(|s| awaiting_backup(s, command::<CreateAclsRequest>(s))),
+        line(|s| awaiting_backup(s, command::<DeleteAclsRequest>(s))),
+        line(command::<CreateTopicsRequest>),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
             delete_topics::DeleteTopics::new(s.quorum.clone(), enabled, s.image.clone())
         }),
-        line(|s| create_partitions::CreatePartitions::new(s.quorum.clone())),
+        line(command::<CreatePartitionsRequest>),
         line(|s| describe_configs::DescribeConfigs {
             image: s.image.clone(),
             static_settings: s.settings.clone(),
             node_id: s.node_id,
             loggers: s.loggers.clone(),
         }),
-        line(|s| ControllerConfigs {
-            controller: alter_configs::AlterConfigs::new(s.quorum.clone()),
-            image: s.image.clone(),
-        }),
-        line(|s| {
-            let controller = OnController::new(s.quorum.clone());
-            incremental_alter_configs::IncrementalAlterConfigs::on_controller(
-                ControllerConfigs { controller, image: s.image.clone() },
-                s.node_id,
-                s.loggers.clone(),
-            )
-        }),
-        line(|s| elect_leaders::ElectLeaders::new(s.quorum.clone())),
-        line(|s| alter_partition_reassignments::AlterPartitionReassignments::new(s.quorum.clone())),
+        line(configs::<AlterConfigsRequest>),
+        line(|s| IncrementalAlterConfigs::on_controller(configs(s), s.node_id, s.loggers.clone())),
+        line(command::<ElectLeadersRequest>),
+        line(command::<AlterPartitionReassignmentsRequest>),
         line(|s| controller::list_partition_reassignments::ListPartitionReassignments {
             image: s.image.clone(),
         }),
         line(|s| update_features::UpdateFeatures::new(s.quorum.clone())),
-        line(|s| unregister_broker::UnregisterBroker::new(s.quorum.clone())),
-        line(|s| alter_client_quotas::AlterClientQuotas::new(s.quorum.clone())),
+        line(command::<UnregisterBrokerRequest>),
+        line(command::<AlterClientQuotasRequest>),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
-        line(|s| {
-            awaiting_backup(s, alter_user_scram_credentials::AlterUserScramCredentials::new(s.quorum.clone()))
-        }),
+        line(|s| awaiting_backup(s, command::<AlterUserScramCredentialsRequest>(s))),
         line(|s| TokensOnController::<CreateDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<RenewDelegationTokenRequest>::new(s.quorum.clone())),
         line(|s| TokensOnController::<ExpireDelegationTokenRequest>::new(s.quorum.clone())),
@@ -232,7 +221,7 @@ fn operator_lines() -> Vec<ApiRegistration<ControllerServices>> {
             let secret = s.config.tokens.secret_text();
             describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
-        line(|s| unregister_controller::UnregisterController::new(s.quorum.clone())),
+        line(command::<UnregisterControllerRequest>),
     ]
 }
 

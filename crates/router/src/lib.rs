@@ -6,6 +6,7 @@
 //! - `service`: reads the header of a request, checks its version, and finds its handler;
 //! - `authentication`: authenticates the clients of listeners with SASL;
 //! - `handler`: the trait that each API implements, and `work`: which requests run off the Tokio workers;
+//! - `prelude`: the names that most handlers import;
 //! - `erased`: type-erased handlers and responses;
 //! - `access`: what a client may do, according to the authorizer;
 //! - `quotas`: how much a client may use, and `throttled`: responses that tell it to wait;
@@ -45,6 +46,7 @@ mod handler;
 mod loopback;
 mod metadata_log;
 mod old_create_topics;
+mod prelude;
 mod quorum;
 mod quotas;
 mod repeats;
@@ -71,7 +73,6 @@ pub use api::{
 pub use authentication::{Authenticator, passwords::AcceptedPassword};
 pub use client::ClientState;
 pub use context::{RequestContext, Session};
-pub use controller_request::{CommandRequest, ControllerRequest};
 pub use controller_table::{ControllerServices, controller_served, controller_table};
 pub use controllers::ControllerForwarder;
 pub use deleted_topics::DeletedTopics;

@@ -17,12 +17,12 @@ pub struct SnapshotChunk {
     pub bytes: Bytes,
 }
 
-/// Reads `__cluster_metadata-0` and its snapshots on this node. Every record in the log is committed.
+/// Reads the committed records of `__cluster_metadata-0`, and its snapshots, on this node.
 pub trait MetadataLogView: Send + Sync + 'static {
     /// Returns the first offset in the log.
     fn start(&self) -> Offset;
 
-    /// Returns the offset after the last record. This is also the high watermark.
+    /// Returns the offset after the last committed record, which is the high watermark.
     fn end(&self) -> Offset;
 
     /// Returns the leader epochs in the log with their first offsets, oldest first.

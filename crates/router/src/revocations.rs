@@ -4,19 +4,12 @@
 //! The change itself takes effect immediately, so an object storage outage never prevents locking out an
 //! intruder.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use futures::{FutureExt as _, future::BoxFuture};
-use ottla_codec::{Request, StrBytes};
+use ottla_codec::Request;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Image, ImageCell};
-use ottla_net::WorkClass;
-use ottla_types::ErrorCode;
 use tracing::warn;
 
-use crate::{
-    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, text::wire_truncated,
-};
+use crate::{IntoFrame, Throttled, prelude::*, text::wire_truncated};
 
 /// Waits until the backup contains the committed ACLs and users, or returns the reason why that could not be
 /// confirmed. The argument is the metadata image from before the change.

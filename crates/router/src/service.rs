@@ -13,8 +13,6 @@
 //!
 //! An invalid request closes the connection, and the [`ClosingLog`] logs the reason.
 
-use std::{sync::Arc, time::Duration};
-
 use bytes::Bytes;
 use futures::FutureExt;
 use ottla_codec::{
@@ -23,27 +21,21 @@ use ottla_codec::{
 };
 use ottla_config::Endpoint;
 use ottla_metrics::{Counter, Metrics, SoftwareCounts};
-use ottla_net::{CallOutcome, ConnectionInfo, Frame, FrameService, NextRequest, SendMeter, WorkClass};
-use ottla_replica_manager::ReplicaManager;
-use ottla_security_core::{
-    Principal,
-    acl::{Operation, Resource},
-    quotas::Quotas,
-    sasl::Stage,
-};
+use ottla_net::{CallOutcome, ConnectionInfo, Frame, FrameService, NextRequest, SendMeter};
+use ottla_security_core::{Principal, quotas::Quotas, sasl::Stage};
 use ottla_service::spawn_job;
 use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Authenticator, AuthorizerCell, DispatchTable, RequestContext, Session,
+    Authenticator, AuthorizerCell, DispatchTable, Session,
     api::api_versions,
     client::CloseCallbackKind,
     closing::{ClosingLog, ClosingRequest, unsupported_version},
     erased::Encoded,
-    handler::Reply,
     loopback::LoopbackListeners,
     old_create_topics,
+    prelude::*,
     quotas::QuotaMeter,
     request_log::RequestLogEntry,
     self_fenced,
@@ -307,7 +299,7 @@ impl Router {
                 CallOutcome::Later {
                     answer: answer.boxed(),
                     retained_bytes: None,
-                    next: NextRequest::WhenAnswered,
+                    next: NextRequest::WhenDone,
                 }
             }
             Reply::Close(reason) => self.refuse_request(&ctx, &reason),

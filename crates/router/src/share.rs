@@ -2,24 +2,18 @@
 
 mod reply;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, HashMap};
 
-use ottla_codec::{StrBytes, messages::GroupId};
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_share_core::{MAX_GROUP_ID_BYTES, delivery::Acknowledgement, sessions::Member};
 use ottla_share_manager::{Deliveries, PendingStateWrite};
-use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
-
-pub(crate) use reply::ShareReply;
 
 use crate::{
-    RequestContext, Services,
+    Services,
     coordinators::modern::{is_share_member_id, serves_share_groups},
+    prelude::*,
 };
+
+pub(crate) use reply::ShareReply;
 
 /// The acknowledgements of a request, or the reason why those of a partition are malformed.
 pub(crate) type Acknowledgements = BTreeMap<TopicPartitionId, Result<Vec<Acknowledgement>, ErrorCode>>;

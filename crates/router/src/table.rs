@@ -1,32 +1,28 @@
 //! The dispatch table of a broker's listeners, with one line per API. ApiVersions and `docs/API-SUPPORT.md`
 //! are derived from it.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_client_metrics::Telemetry;
 use ottla_codec::{
     DecodeError, Message, Request, VersionRange, api,
     guard::{self, Limits},
-    messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
 };
 use ottla_config::{BrokerConfig, Settings};
 use ottla_coordinator_manager::{
-    Coordinators, MarkerWriter, ShareStateClient,
+    MarkerWriter, ShareStateClient,
     transactions::{ProducerIds, Transactions},
 };
-use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::{WorkClass, peer::PeerOptions};
-use ottla_replica_manager::ReplicaManager;
+use ottla_net::peer::PeerOptions;
 use ottla_share_manager::Deliveries;
 use ottla_share_state::state::ShareStates;
-use ottla_types::{Clock, ErrorCode, NodeId};
+use ottla_types::Clock;
 
 use crate::{
-    ControllerForwarder, DeletedTopics, Handler, Loggers, PeerHealth, Quorum, RawRequest, Reply,
-    RequestContext,
-    api::{fetch::FetchOptions, *},
+    ControllerForwarder, DeletedTopics, Loggers, PeerHealth,
+    api::{fetch::FetchOptions, incremental_alter_configs::IncrementalAlterConfigs, *},
     configs::broker_config::{BrokerConfigValidator, CheckFiles},
     controller_request::OnController,
     controllers::{Forwarded, StreamsTopics},
@@ -36,11 +32,11 @@ use crate::{
         share_states::{OnShareCoordinator, StateApi},
     },
     erased::{AnyHandler, AnyResponse, Encoded},
+    prelude::*,
     quorum::voters::Voters,
     revocations::{AwaitBackup, ConfirmBackup},
     share::ShareServices,
-    text::wire,
-    tokens::{TokenRequest, TokensOnBroker, TokensOnController},
+    tokens::{TokenRequest, TokensOnController},
     topics::log_ends::OffsetLookup,
     wrong_broker::{WrongBrokerDetector, is_redirect},
 };
@@ -254,14 +250,6 @@ impl DispatchTable {
         Self { entries: entries.collect() }
     }
 
-    /// Adds a private API, which ApiVersions does not list.
-    #[must_use]
-    pub fn with<H: Handler>(mut self, handler: H) -> Self {
-        let served = SupportedApi::by::<H>();
-        self.entries.insert(served.key, ApiEntry::new(served, Box::new(handler)));
-        self
-    }
-
     /// Counts the requests of all APIs in `metrics`.
     pub(crate) fn count_in(&mut self, metrics: &RequestMetrics) {
         for entry in self.entries.values_mut() {
@@ -273,11 +261,6 @@ impl DispatchTable {
     #[must_use]
     pub fn get(&self, key: i16) -> Option<&ApiEntry> {
         self.entries.get(&key)
-    }
-
-    /// Returns all APIs, sorted by key.
-    pub fn iter(&self) -> impl Iterator<Item = &ApiEntry> {
-        self.entries.values()
     }
 }
 
@@ -304,7 +287,7 @@ fn private_lines() -> Vec<ApiRegistration<Services>> {
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
         line(|s| ottla_mirror::OttlaMirror(s.mirrors.clone())),
-        line(|s| forwarded(s, ottla_alter_mirror::OttlaAlterMirror::new)),
+        line(command::<OttlaAlterMirrorRequest>),
         line(|s| ottla_schemas::OttlaSchemas {
             listener: s.config.listeners.to_brokers.as_str().into(),
             replicas: s.replicas.clone(),
@@ -363,8 +346,12 @@ fn awaiting_backup<H>(s: &Services, inner: H) -> AwaitBackup<H> {
     AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
-fn tokens<R: TokenRequest>(s: &Services) -> TokensOnBroker<R> {
-    TokensOnBroker(forwarded(s, TokensOnController::new))
+fn tokens<R: TokenRequest>(s: &Services) -> Forwarded<TokensOnController<R>> {
+    forwarded(s, TokensOnController::new)
+}
+
+fn command<R>(s: &Services) -> Forwarded<OnController<R>> {
+    forwarded(s, OnController::new)
 }
 
 fn share_state<A: StateApi>(s: &Services) -> OnShareCoordinator<A> {
@@ -464,9 +451,9 @@ fn lines() -> Vec<ApiRegistration<Services>> {
             api_versions::ApiVersions::new(&served, image, &s.cluster_id, s.node_id, kraft_version)
         }),
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
-        line(|s| awaiting_backup(s, forwarded(s, create_acls::CreateAcls::new))),
-        line(|s| awaiting_backup(s, forwarded(s, delete_acls::DeleteAcls::new))),
-        line(|s| forwarded(s, create_topics::CreateTopics::new)),
+        line(|s| awaiting_backup(s, command::<CreateAclsRequest>(s))),
+        line(|s| awaiting_backup(s, command::<DeleteAclsRequest>(s))),
+        line(command::<CreateTopicsRequest>),
         line(|s| {
             let enabled = s.config.new_topics.delete_topic_enable;
             let image = s.image.clone();
@@ -505,15 +492,9 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         }),
         line(|s| alter_replica_log_dirs::AlterReplicaLogDirs { replicas: s.replicas.clone() }),
         line(|s| describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), &s.config.dirs.log_dirs)),
-        line(|s| forwarded(s, create_partitions::CreatePartitions::new)),
+        line(command::<CreatePartitionsRequest>),
         line(|s| {
-            let controller = forwarded(s, OnController::new);
-            incremental_alter_configs::IncrementalAlterConfigs::on_broker(
-                controller,
-                s.node_id,
-                config_validator(s),
-                s.loggers.clone(),
-            )
+            IncrementalAlterConfigs::on_broker(command(s), s.node_id, config_validator(s), s.loggers.clone())
         }),
         line(|s| offset_for_leader_epoch::OffsetForLeaderEpoch {
             replicas: s.replicas.clone(),
@@ -539,23 +520,21 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         }),
         line(|s| push_telemetry::PushTelemetry { telemetry: telemetry(s), image: s.image.clone() }),
         line(|s| {
-            let controller = forwarded(s, alter_configs::AlterConfigs::new);
+            let controller = command::<AlterConfigsRequest>(s);
             alter_configs::AlterConfigsOnBroker { validator: config_validator(s), controller }
         }),
-        line(|s| forwarded(s, elect_leaders::ElectLeaders::new)),
+        line(command::<ElectLeadersRequest>),
         line(|s| alter_partition_reassignments::OnBroker {
-            controller: forwarded(s, alter_partition_reassignments::AlterPartitionReassignments::new),
+            controller: command::<AlterPartitionReassignmentsRequest>(s),
             image: s.image.clone(),
         }),
-        line(|s| forwarded(s, list_partition_reassignments::ListPartitionReassignments::new)),
+        line(command::<ListPartitionReassignmentsRequest>),
         line(|s| forwarded(s, update_features::UpdateFeatures::new)),
-        line(|s| forwarded(s, unregister_broker::UnregisterBroker::new)),
+        line(command::<UnregisterBrokerRequest>),
         line(|s| describe_client_quotas::DescribeClientQuotas { image: s.image.clone() }),
-        line(|s| forwarded(s, alter_client_quotas::AlterClientQuotas::new)),
+        line(command::<AlterClientQuotasRequest>),
         line(|s| describe_user_scram_credentials::DescribeUserScramCredentials { image: s.image.clone() }),
-        line(|s| {
-            awaiting_backup(s, forwarded(s, alter_user_scram_credentials::AlterUserScramCredentials::new))
-        }),
+        line(|s| awaiting_backup(s, command::<AlterUserScramCredentialsRequest>(s))),
         line(tokens::<CreateDelegationTokenRequest>),
         line(tokens::<RenewDelegationTokenRequest>),
         line(tokens::<ExpireDelegationTokenRequest>),
@@ -563,7 +542,7 @@ fn lines() -> Vec<ApiRegistration<Services>> {
             let secret = s.config.tokens.secret_text();
             describe_delegation_token::DescribeDelegationToken::new(s.image.clone(), secret)
         }),
-        line(|s| forwarded(s, unregister_controller::UnregisterController::new)),
+        line(command::<UnregisterControllerRequest>),
         line(|s| describe_producers::DescribeProducers { replicas: s.replicas.clone() }),
         line(|s| describe_cluster::DescribeCluster {
             image: s.image.clone(),

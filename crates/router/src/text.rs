@@ -16,6 +16,7 @@ pub(crate) const MALFORMED: &str = "This most likely occurs because of a request
     or the message was sent to an incompatible broker. See the broker logs for more details.";
 
 /// The reason for closing a connection if an ACL or an ACL filter contains the enum value 0 (UNKNOWN).
+/// Kafka closes it too, because it fails to parse such a request.
 pub(crate) const UNKNOWN_ACL_CODE: &str =
     "a resource type, pattern type, operation or permission type is UNKNOWN (0)";
 

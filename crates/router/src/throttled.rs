@@ -5,7 +5,9 @@ use ottla_codec::messages::*;
 /// A response that may tell its client to wait.
 pub trait Throttled {
     /// Returns the field for the time in milliseconds. `None` if the API's responses have no such field.
-    fn throttle_time_ms(&mut self) -> Option<&mut i32>;
+    fn throttle_time_ms(&mut self) -> Option<&mut i32> {
+        None
+    }
 }
 
 macro_rules! throttled {
@@ -19,13 +21,7 @@ macro_rules! throttled {
 }
 
 macro_rules! never_throttled {
-    ($($response:ident)*) => {$(
-        impl Throttled for $response {
-            fn throttle_time_ms(&mut self) -> Option<&mut i32> {
-                None
-            }
-        }
-    )*};
+    ($($response:ident)*) => {$(impl Throttled for $response {})*};
 }
 
 throttled! {

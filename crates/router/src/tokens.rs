@@ -1,6 +1,6 @@
 //! Requests that change delegation tokens. The controller must know which client sent them.
 
-use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc};
+use std::marker::PhantomData;
 
 use futures::TryFutureExt;
 use ottla_controller_core::{Controller, WithPrincipal, WithSender};
@@ -8,43 +8,24 @@ use ottla_membership::quorum::submit;
 use ottla_net::SecurityProtocol;
 use ottla_security_core::Principal;
 use ottla_state_machine::CoreRequest;
-use ottla_types::ErrorCode;
 
 use crate::{
-    Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange, request_sender},
-    controllers::Forwarded,
+    controller_request::{PendingChange, request_sender},
+    prelude::*,
 };
 
 /// The timestamp in a response that rejects the client.
 pub(crate) const NO_TIME: i64 = -1;
 
+/// The error for a client that fails [`may_use_tokens`].
+pub(crate) const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
+
 /// A request that changes delegation tokens.
-pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
-    /// The supported versions.
-    const SUPPORTED: RangeInclusive<i16>;
-
-    /// Returns the response for a client that is not allowed to send the request.
-    fn refuse_client(&self, client: &Principal, code: ErrorCode) -> Self::Response;
-
-    /// Returns an error if the request must be rejected before it reaches the controller.
-    fn precheck(&self, _: &RequestContext) -> Option<ErrorCode> {
-        None
-    }
-
+pub(crate) trait TokenRequest: ControllerRequest {
     /// Removes the fields that the version does not have.
     fn strip_for_version(response: Self::Response, _version: i16) -> Self::Response {
         response
     }
-}
-
-/// Returns an error response if the client is not allowed to send the request.
-fn check<R: TokenRequest>(ctx: &RequestContext, request: &R) -> Option<Reply<R::Response>> {
-    let code = match may_use_tokens(ctx) {
-        true => request.precheck(ctx)?,
-        false => ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
-    };
-    Some(Reply::Now(R::strip_for_version(request.refuse_client(&ctx.principal, code), ctx.api_version)))
 }
 
 /// Serves a [`TokenRequest`] on this node's controller.
@@ -72,7 +53,7 @@ where
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        if let Some(refused) = check(ctx, &request) {
+        if let Some(refused) = request.check_on_arrival(ctx) {
             return refused;
         }
         let command = WithPrincipal { request: request.clone(), client: ctx.principal.clone() };
@@ -81,31 +62,6 @@ where
         let version = ctx.api_version;
         PendingChange::new(response_future.map_ok(move |response| R::strip_for_version(response, version)))
             .reply_to(request, version)
-    }
-}
-
-/// Serves a [`TokenRequest`] on a broker: checks the client, then forwards the request.
-pub(crate) struct TokensOnBroker<R>(pub(crate) Forwarded<TokensOnController<R>>);
-
-impl<R: TokenRequest> Handler for TokensOnBroker<R>
-where
-    WithPrincipal<R>: CoreRequest<Controller, Output = R::Response>,
-{
-    type Request = R;
-    type Response = R::Response;
-    const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
-
-    /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
-    }
-
-    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        Authorization::InHandler
-    }
-
-    fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        check(ctx, &request).unwrap_or_else(|| self.0.handle(ctx, request))
     }
 }
 

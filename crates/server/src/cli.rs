@@ -6,6 +6,7 @@
 
 mod configuration;
 mod dev;
+mod kubernetes;
 mod remote;
 mod security;
 mod shell;

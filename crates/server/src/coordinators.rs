@@ -10,7 +10,7 @@ use ottla_replica_manager::ReplicaManager;
 use ottla_share_manager::{DeadLetterWriter, Deliveries, DeliveryDependencies};
 use ottla_types::Clock;
 
-use crate::{random::random, settings};
+use crate::random::random;
 
 /// All coordinators of this broker. Clones share them.
 #[derive(Clone)]
@@ -28,8 +28,7 @@ impl BrokerCoordinators {
         clock: &Arc<dyn Clock>,
         peers: PeerOptions,
     ) -> Self {
-        let all =
-            AllCoordinators::start(config, replicas, clock, settings::groups(config), peers.clone(), random);
+        let all = AllCoordinators::start(config, replicas, clock, peers.clone(), random);
         let dead_letters = Arc::new(DeadLetterWriter::new(replicas.clone(), peers.clone(), clock.clone()));
         let deliveries = Deliveries::new(DeliveryDependencies {
             replicas: replicas.clone(),
@@ -52,7 +51,7 @@ impl BrokerCoordinators {
 
     /// Applies a change of the broker's dynamic configuration.
     pub(crate) fn reconfigure(&self, config: &BrokerConfig) {
-        self.all.groups.reconfigure(settings::groups(config));
+        self.all.groups.reconfigure(config.into());
     }
 
     /// Fails all waiting requests. Later requests get `NOT_COORDINATOR`.

@@ -3,16 +3,22 @@
 //! Kafka may still be running on the directories, so the check takes no lock, writes nothing, and never opens
 //! a `LogDir`.
 
-use std::{path::Path, process::ExitCode, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_config::{BrokerConfig, ConfigError, LoadedConfig};
+use ottla_metadata::Image;
 use ottla_storage::{
     JournalContent, StorageError,
     inspect::{self, SegmentFile},
     inspect_journal, lacks_journal,
 };
-use ottla_types::{Clock, METADATA_TOPIC};
+use ottla_types::{Clock, METADATA_TOPIC, Offset};
 
 use self::corruption::SegmentTail;
 use crate::{
@@ -87,9 +93,9 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
             args.formats_at_start(),
             cluster_id,
         ));
-        let current = metadata::check(static_config, &mut findings);
+        let (current, image) = metadata::check(static_config, &mut findings);
         findings.ok_or_record(Security::new(&current, static_config, clock));
-        logs = check_segments(static_config, &mut findings);
+        logs = check_segments(&current, &image, &mut findings);
     }
     findings.errors.extend(special);
 
@@ -123,28 +129,42 @@ fn config_errors(loaded: &LoadedConfig, mut errors: Vec<ConfigError>) -> Vec<Str
     lines
 }
 
-/// Checks all logs for corruption and old message formats. Returns the number of logs.
-fn check_segments(config: &BrokerConfig, findings: &mut Findings) -> usize {
+/// The files of a log, and what they should contain.
+struct ListedLog {
+    path: PathBuf,
+    segments: Vec<SegmentFile>,
+    /// The offset up to which the log was once synced.
+    recovery_point: Offset,
+    /// True if compaction may have left gaps between the segments.
+    is_compacted: bool,
+}
+
+/// Checks all logs for corruption, missing records and old message formats. Returns the number of logs.
+fn check_segments(config: &BrokerConfig, image: &Image, findings: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
         check_journal(dir, findings);
+        // These are read before the segments are listed, because a running node keeps appending.
+        let recovery_points = BTreeMap::from_iter(inspect::recovery_points(dir));
         let partitions = findings.ok_or_record(inspect::list_logs(dir)).unwrap_or_default();
         for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
             let path = dir.join(partition.to_string());
             findings.ok_or_record(corruption::check_topic_id(&path));
-            logs.extend(
-                findings.ok_or_record(inspect::list_segments(&path)).map(|segments| (path, segments)),
-            );
+            let Some(segments) = findings.ok_or_record(inspect::list_segments(&path)) else { continue };
+            let recovery_point = recovery_points.get(partition).copied().unwrap_or(0);
+            let is_compacted = config.topic(image.topic_config(&partition.topic)).cleanup_compact;
+            logs.push(ListedLog { path, segments, recovery_point, is_compacted });
         }
     }
     let style = ProgressStyle::with_template("Reading segments {wide_bar} {bytes}/{total_bytes}, {eta} left");
-    let total = logs.iter().flat_map(|(_, segments)| segments).map(|segment| segment.size).sum();
+    let total = logs.iter().flat_map(|log| &log.segments).map(|segment| segment.size).sum();
     let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
-    for (path, segments) in &logs {
+    for log in &logs {
+        let ListedLog { path, segments, .. } = log;
         if let Some(active) = segments.last() {
             check_journal_key(path, active, findings);
         }
-        let read = read_log(segments, &bar, &mut findings.errors);
+        let read = read_log(log, &bar, findings);
         let Some(last_old_format) = findings.ok_or_record(read).flatten() else { continue };
         let records = match segments.get(last_old_format + 1) {
             Some(next) => format!("this partition's records before offset {}", next.base),
@@ -188,23 +208,43 @@ fn check_journal_key(log: &Path, active: &SegmentFile, findings: &mut Findings) 
     }
 }
 
-/// Reads a log and adds any corruption to `errors`. Returns the index of the newest segment that contains a
-/// message in an old format.
+/// Reads a log, and reports corruption and missing records. Returns the index of the newest segment that
+/// contains a message in an old format.
 fn read_log(
-    segments: &[SegmentFile],
+    log: &ListedLog,
     bar: &ProgressBar,
-    errors: &mut Vec<String>,
+    findings: &mut Findings,
 ) -> Result<Option<usize>, StorageError> {
     let mut last_old_format = None;
-    for (at, segment) in segments.iter().enumerate() {
-        // Only whether the segment ends in invalid data matters, so the valid batches are dropped.
-        let tail = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
+    if log.segments.is_empty() {
+        warn_of_gap(log, 0, log.recovery_point, findings);
+    }
+    for (at, segment) in log.segments.iter().enumerate() {
+        let next = log.segments.get(at + 1);
+        let mut end = segment.base;
+        let tail = corruption::read(segment, next.is_none(), &mut |batch| end = batch.header.next_offset())?;
         if tail != SegmentTail::Clean && segment.has_old_format()? {
             last_old_format = Some(at);
         } else if let SegmentTail::Corrupt(position) = tail {
-            errors.push(corruption::describe(segment, position));
+            findings.errors.push(corruption::describe(segment, position));
+        } else if (next.is_none() || !log.is_compacted) && segment.path.exists() {
+            // Retention may have deleted the segment since it was listed, which is no gap.
+            warn_of_gap(log, end, next.map_or(log.recovery_point, |next| next.base), findings);
         }
         bar.inc(segment.size);
     }
     Ok(last_old_format)
+}
+
+/// Warns if records end at `end` although they should reach `expected`. This is no error, because earlier
+/// compaction or an accepted loss leaves the same traces.
+fn warn_of_gap(log: &ListedLog, end: Offset, expected: Offset, findings: &mut Findings) {
+    if end < expected {
+        findings.warnings.push(format!(
+            "{} lacks the offsets from {end} to {}, so a segment may be missing or truncated. Unless the topic was \
+             once compacted, restore it from a backup or another replica",
+            log.path.display(),
+            expected - 1
+        ));
+    }
 }

@@ -100,6 +100,9 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
         receive_buffer,
         socket_buffer_limits: if is_default { memory::socket_buffer_limits(&config.memory) } else { None },
         backlog: backlog(sockets.listen_backlog_size),
+        // Without a controlled shutdown, the leaders move during this wait. A Fetch would then name the new
+        // leader, and a Java consumer that is closing would leave the partition out of its last commit.
+        drain: if config.controlled_shutdown_enable { defaults.drain } else { Duration::ZERO },
         ..defaults
     }
 }
@@ -109,7 +112,8 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
 pub(crate) fn controller_limits(config: &BrokerConfig) -> Limits {
     let limits = limits(config);
     let needed = config.sockets.configured_request_max_bytes.min(2 * ottla_raft::MAX_BATCH_BYTES);
-    Limits { request_max_bytes: limits.request_max_bytes.max(needed), ..limits }
+    let drain = Limits::default().drain;
+    Limits { request_max_bytes: limits.request_max_bytes.max(needed), drain, ..limits }
 }
 
 /// Returns the size of a socket buffer, or `None` to let the kernel tune it for each connection. Autotuning

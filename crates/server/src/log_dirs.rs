@@ -78,13 +78,8 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
 /// True if the error must abort startup because it is not a disk failure: the directory is locked or has too
 /// new a format, or this process is out of file descriptors.
 fn is_fatal(error: &StorageError) -> bool {
-    matches!(
-        error,
-        StorageError::Locked { .. }
-            | StorageError::OtherFormat { .. }
-            | StorageError::OtherJournalFormat { .. }
-            | StorageError::UnknownFamily { .. }
-    ) || error.is_out_of_descriptors()
+    matches!(error, StorageError::Locked { .. } | StorageError::OtherVersion { .. })
+        || error.is_out_of_descriptors()
 }
 
 /// Returns the absolute path, as Kafka's tools show it.

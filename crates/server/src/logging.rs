@@ -51,10 +51,9 @@ pub(crate) fn loggers() -> Loggers {
 /// An invalid level or `OTTLA_LOG_FORMAT`, in which case logging uses the default and the caller prints the
 /// error. If the output thread cannot be started, there is no logging at all.
 pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>, to_stderr: bool) -> Result<(), String> {
-    let (levels, problem) = match levels(environment) {
-        Ok(levels) => (levels, None),
-        Err(problem) => (LogLevels::default(), Some(problem)),
-    };
+    let levels = levels(environment);
+    let problem = levels.as_ref().err().cloned();
+    let levels = levels.unwrap_or_default();
     let is_json = is_json(environment);
     let no_colour = environment.iter().any(|(name, value)| name == "NO_COLOR" && !value.is_empty());
     let offset = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
@@ -150,21 +149,11 @@ fn levels(environment: &[(String, String)]) -> Result<LogLevels, String> {
 
 /// Parses `OTTLA_LOG`. `debug` alone sets all levels. `ottla_raft=debug` alone leaves the others at INFO.
 fn own_levels(text: &str) -> Option<LogLevels> {
-    let entries: Vec<(Option<&str>, LogLevel)> = text
-        .split(',')
-        .map(str::trim)
-        .filter(|entry| !entry.is_empty())
-        .map(|entry| {
-            let (logger, level) =
-                entry.split_once('=').map_or((None, entry), |(name, level)| (Some(name.trim()), level));
-            Some((logger, LogLevel::parse(level.trim())?))
-        })
-        .collect::<Option<_>>()?;
-    let root =
-        entries.iter().rev().find(|(logger, _)| logger.is_none()).map_or(LogLevel::Info, |(_, level)| *level);
-    let mut levels = LogLevels::new(root);
-    for (logger, level) in entries {
-        logger.into_iter().for_each(|logger| levels.set(logger, Some(level)));
+    let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let mut roots = entries.clone().filter(|entry| !entry.contains('='));
+    let mut levels = LogLevels::new(roots.try_fold(LogLevel::Info, |_, level| LogLevel::parse(level))?);
+    for (logger, level) in entries.filter_map(|entry| entry.split_once('=')) {
+        levels.set(logger.trim(), Some(LogLevel::parse(level.trim())?));
     }
     Some(levels)
 }
@@ -275,10 +264,6 @@ impl Visit for Message<'_> {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.write(field, format_args!("{value}"));
-    }
-
-    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
         self.write(field, format_args!("{value}"));
     }
 }

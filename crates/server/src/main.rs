@@ -45,6 +45,7 @@ fn run_command() -> ExitCode {
         Err(usage) => return usage.print(),
     };
     let Some(command) = cli.command else { return serve(&cli.serve, &environment, None) };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     match command {
         Command::Client(command) => command.run(&environment),
         Command::Dev(args) => dev::run(&args, &environment, serve),
@@ -53,14 +54,9 @@ fn run_command() -> ExitCode {
             let outcome = storage_tool::run(&command, &environment, &mut StdRng::from_os_rng());
             print(&outcome.out, &outcome.err, outcome.code)
         }
-        Command::Storage(Storage::Check(args)) => {
-            storage_tool::check::run(&args, Arc::new(SystemClock::new()))
-        }
-        Command::Storage(Storage::Salvage(args)) => {
-            storage_tool::salvage::run(&args, Arc::new(SystemClock::new()))
-        }
+        Command::Storage(Storage::Check(args)) => storage_tool::check::run(&args, clock),
+        Command::Storage(Storage::Salvage(args)) => storage_tool::salvage::run(&args, clock),
         Command::Storage(Storage::Restore(args)) => {
-            let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
             storage_tool::restore::run(&args, &environment, &clock, &mut StdRng::from_os_rng())
         }
         Command::Tools => {
@@ -83,49 +79,40 @@ fn show(text: &str) -> ExitCode {
     print(&format!("{text}\n"), "", 0)
 }
 
-/// Prints the reason why the process does not start.
-fn refuse(problem: impl std::fmt::Display) -> ExitCode {
-    print("", &format!("{problem}\n"), 1)
-}
-
 /// Runs a node. Only the nodes of `ottla dev` have `on_started`.
 fn serve(args: &cli::ServeArgs, environment: &[(String, String)], on_started: Option<OnStarted>) -> ExitCode {
+    check_and_serve(args, environment, on_started)
+        .unwrap_or_else(|problem| print("", &format!("{problem}\n"), 1))
+}
+
+/// Returns the problems that are found before logging has started as an error.
+fn check_and_serve(
+    args: &cli::ServeArgs,
+    environment: &[(String, String)],
+    on_started: Option<OnStarted>,
+) -> Result<ExitCode, String> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     if args.check_data {
-        return data_check::run(args, environment, &clock);
+        return Ok(data_check::run(args, environment, &clock));
     }
-    let loaded = match cli::load_config(args.file.as_deref(), environment, &args.overrides) {
-        Ok(loaded) => loaded,
-        Err(problems) => return refuse(problems),
-    };
+    let loaded = cli::load_config(args.file.as_deref(), environment, &args.overrides)?;
     if args.print_config {
-        return show(&cli::print_config(&loaded));
+        return Ok(show(&cli::print_config(&loaded)));
     }
-    if let Err(problem) = loaded.broker.memory.check() {
-        return refuse(problem);
-    }
+    loaded.broker.memory.check()?;
     // Check before anything is formatted, so that a failed check changes nothing on disk.
-    if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
-        return refuse(problem);
-    }
-    if let Err(problem) = cli::check_store(&loaded) {
-        return refuse(problem);
-    }
+    cli::check_security(&loaded, environment, &clock, !args.check_config)?;
+    cli::check_store(&loaded)?;
     if args.try_bucket {
-        let checked = cli::check_config(&loaded);
-        return match cli::try_bucket(&loaded, StdRng::from_os_rng().next_u64()) {
-            Ok(result) => show(&format!("{checked}\n{result}")),
-            Err(problem) => print("", &format!("{problem}\n"), 1),
-        };
+        let result = cli::try_bucket(&loaded, StdRng::from_os_rng().next_u64())?;
+        return Ok(show(&format!("{}\n{result}", cli::check_config(&loaded))));
     }
     if args.check_config {
-        return show(&cli::check_config(&loaded));
+        return Ok(show(&cli::check_config(&loaded)));
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     memory::limit_process(&loaded.broker.memory, environment, &mut runtime);
-    if let Err(problem) = logging::start(environment, clock.clone(), on_started.is_some()) {
-        return refuse(problem);
-    }
+    logging::start(environment, clock.clone(), on_started.is_some())?;
     info!("Starting Ottla {}", build());
     for warning in &loaded.warnings {
         warn!("{warning}");
@@ -135,9 +122,9 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)], on_started: Op
         let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
         let config = &loaded.broker;
         let format_all = args.formats_at_start();
-        let identity =
+        let formatted =
             storage_tool::ensure_formatted(config, format_all, cluster_id, &mut StdRng::from_os_rng());
-        for dir in identity.map_err(anyhow::Error::msg)?.formatted {
+        for dir in formatted.map_err(anyhow::Error::msg)? {
             info!("Formatting metadata directory {dir}");
         }
         runtime.enable_all().thread_name("ottla-worker");
@@ -149,13 +136,9 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)], on_started: Op
         ottla_service::shut_down(runtime);
         result
     };
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => {
-            error!("Exiting Kafka due to fatal exception: {}", describe(&problem));
-            ExitCode::FAILURE
-        }
-    }
+    let result =
+        run().inspect_err(|problem| error!("Exiting Kafka due to fatal exception: {}", describe(problem)));
+    Ok(if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Joins an error and its causes. Skips a cause that an earlier text already contains.

@@ -9,35 +9,39 @@ use std::{
 
 use bytes::Bytes;
 use ottla_net::FramePart;
-use ottla_raft::{SnapshotId, checkpoint};
+use ottla_raft::{SnapshotId, Status, checkpoint};
 use ottla_router::{MetadataLogView, SnapshotChunk};
 use ottla_storage::{LogReader, ReadError, SliceChunk as Stored};
 use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
+use tokio::sync::watch;
 
-/// A read-only view of the metadata log, which contains only committed records.
-pub(crate) struct MetadataView(pub(crate) Arc<LogReader>);
+/// A read-only view of the committed part of the metadata log.
+pub(crate) struct MetadataView {
+    pub(crate) log: Arc<LogReader>,
+    pub(crate) status: watch::Receiver<Status>,
+}
 
 impl MetadataLogView for MetadataView {
     fn start(&self) -> Offset {
-        self.0.log_start()
+        self.log.log_start()
     }
 
     fn end(&self) -> Offset {
-        self.0.log_end()
+        self.status.borrow().high_watermark
     }
 
     fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
-        self.0.epochs()
+        self.log.epochs()
     }
 
     fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
-        let end = self.0.log_end();
+        let end = self.end();
         if from >= end {
             return Ok(SmallVec::new());
         }
         // `true` returns the first batch even if it is larger than `max_bytes`.
-        let read = self.0.read(from, max_bytes, end, true).map_err(|error| match error {
+        let read = self.log.read(from, max_bytes, end, true).map_err(|error| match error {
             ReadError::OutOfRange { .. } => {
                 io::Error::new(ErrorKind::NotFound, "the offset is not in the log")
             }
@@ -54,14 +58,14 @@ impl MetadataLogView for MetadataView {
     }
 
     fn latest_snapshot(&self) -> Option<SnapshotId> {
-        checkpoint::newest(&self.0.path())
+        checkpoint::newest(&self.log.path())
             .inspect_err(|error| tracing::warn!("Cannot list the metadata snapshots: {error}"))
             .ok()
             .flatten()
     }
 
     fn snapshot(&self, id: SnapshotId, position: u64, max_bytes: usize) -> io::Result<Option<SnapshotChunk>> {
-        let file = match File::open(id.path(&self.0.path())) {
+        let file = match File::open(id.path(&self.log.path())) {
             Ok(file) => file,
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(e),

@@ -41,7 +41,7 @@ fn connect_and_execute(args: &RemoteArgs, environment: &[(String, String)]) -> R
     let store = store.ok_or("no bucket is configured. Name a broker's configuration file with --config")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| format!("cannot start the runtime: {error}"))?.block_on(async {
-        let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
+        let bucket = Bucket::open(store)?;
         let client =
             Connection::without_selected_profile(&args.connection, environment).and_then(|it| it.client());
         let client = client.map_err(|error| error.to_string())?;

@@ -402,8 +402,9 @@ async fn start_metadata(
         let access = access(None, metadata_fetcher.leader(), Arc::new(move || *version.borrow()));
         return Ok((MetadataSource::MetadataFetcher(metadata_fetcher), access));
     }
-    let view = MetadataView(log.reader());
+    let reader = log.reader();
     let (quorum, sender) = quorum::start(node, &loaded.broker, dirs, log)?;
+    let view = MetadataView { log: reader, status: quorum.handle.status() };
     let mut status = quorum.handle.status();
     // The active controller has all committed records, so its authorizer can use the ACLs right away. It must
     // not wait for its own registration, because a broker that is denied in the meantime gives up.

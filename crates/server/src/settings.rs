@@ -2,14 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{
-    BrokerConfig, ConsumerGroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
-};
+use ottla_config::BrokerConfig;
 use ottla_coordinator_manager::InternalTopic;
-use ottla_groups::{
-    ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
-    consumer::Assignor,
-};
 use ottla_net::peer::{Network, PeerOptions, PeerSecurity};
 use ottla_security_core::quotas::{Quotas, Window};
 use ottla_types::{Backoff, millis};
@@ -24,68 +18,6 @@ pub(crate) fn quotas(config: &BrokerConfig) -> Quotas {
     let throttle_window =
         Window { samples: quotas.throttle_time_samples, sample_ms: quotas.throttle_time_sample_ms };
     Quotas::new(Window::new(quotas.samples, quotas.sample_seconds), throttle_window)
-}
-
-/// Returns the limits and timeouts of groups.
-pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
-    let groups = &config.groups;
-    let offsets = &config.offsets;
-    GroupsConfig {
-        min_session_timeout_ms: groups.min_session_timeout_ms,
-        max_session_timeout_ms: groups.max_session_timeout_ms,
-        initial_rebalance_delay_ms: groups.initial_rebalance_delay_ms,
-        max_size: groups.max_size.unsigned_abs() as usize,
-        offset_metadata_max_bytes: offsets.metadata_max_bytes.unsigned_abs() as usize,
-        offsets_retention_ms: i64::from(offsets.retention_minutes) * 60_000,
-        offsets_retention_check_interval_ms: offsets.retention_check_interval_ms,
-        consumer: consumer_groups(&groups.consumer),
-        streams: streams_groups(&groups.streams),
-        share: share_groups(&config.share),
-        ..GroupsConfig::default()
-    }
-}
-
-fn consumer_groups(limits: &ConsumerGroupLimits) -> ConsumerConfig {
-    let named = |name: &str| [Assignor::Uniform, Assignor::Range].into_iter().find(|one| one.name() == name);
-    ConsumerConfig {
-        modern: modern_groups(&limits.modern),
-        assignors: limits.assignors.iter().copied().filter_map(named).collect(),
-        migration_policy: MigrationPolicy {
-            upgrade: limits.allows_upgrade,
-            downgrade: limits.allows_downgrade,
-        },
-        regex_refresh_interval_ms: limits.regex_refresh_interval_ms,
-    }
-}
-
-fn streams_groups(limits: &StreamsGroupLimits) -> StreamsConfig {
-    StreamsConfig {
-        modern: modern_groups(&limits.modern),
-        initial_rebalance_delay_ms: limits.initial_rebalance_delay_ms,
-        standby_replicas: limits.standby_replicas,
-        rack_aware_tags: limits.rack_aware_tags.iter().map(|tag| tag.as_str().into()).collect(),
-        task_offset_interval_ms: limits.task_offset_interval_ms,
-        acceptable_recovery_lag: limits.acceptable_recovery_lag,
-        keeps_descriptions: limits.description_plugin.is_some(),
-    }
-}
-
-fn share_groups(limits: &ShareGroupLimits) -> ShareConfig {
-    ShareConfig {
-        modern: modern_groups(&limits.modern),
-        assigns_at_once: !limits.is_assignment_interval_set,
-        initialize_retry_interval_ms: limits.initialize_retry_interval_ms,
-    }
-}
-
-fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
-    ModernConfig {
-        session_timeout_ms: limits.session_timeout_ms,
-        heartbeat_interval_ms: limits.heartbeat_interval_ms,
-        assignment_interval_ms: limits.assignment_interval_ms,
-        offloads_assignor: limits.offloads_assignor,
-        max_size: limits.max_size.unsigned_abs() as usize,
-    }
 }
 
 /// Returns the settings of the internal topics, which are created on first use.
@@ -156,6 +88,7 @@ mod tests {
         persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
     };
     use ottla_config::{BoundedDefault, ConfigSources, Overrides, load};
+    use ottla_groups::GroupsConfig;
     use ottla_net::peer::Peer;
     use ottla_security_core::quotas::QuotaType;
     use ottla_types::Millis;
@@ -204,8 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn has_the_defaults_of_the_core_when_no_key_is_set() {
-        assert_eq!(groups(&BrokerConfig::default()), GroupsConfig::default());
+    fn groups_have_kafkas_defaults_when_no_key_is_set() {
+        let found = GroupsConfig::from(&BrokerConfig::default());
+        assert_eq!((found.min_session_timeout_ms, found.max_session_timeout_ms), (6_000, 1_800_000));
+        assert_eq!((found.initial_rebalance_delay_ms, found.max_size), (3_000, i32::MAX as usize));
+        assert_eq!((found.offset_metadata_max_bytes, found.offsets_retention_ms), (4_096, 10_080 * 60_000));
+        assert_eq!(found.offsets_retention_check_interval_ms, 600_000);
+        assert_eq!(found.consumer.assignors, ["uniform", "range"]);
+        assert_eq!((found.share.modern.max_size, found.share.is_assignment_interval_set), (200, false));
     }
 
     #[test]
@@ -228,24 +167,19 @@ mod tests {
              org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
         ]);
         assert!(!config.groups.serves_consumer_groups && config.groups.serves_streams_groups);
-        let consumer = ConsumerConfig {
-            modern: ModernConfig { max_size: 7, ..ModernConfig::default() },
-            assignors: vec![Assignor::Range, Assignor::Uniform],
-            migration_policy: MigrationPolicy { upgrade: true, downgrade: false },
-            regex_refresh_interval_ms: 20_000,
-        };
-        let session_timeout_ms = BoundedDefault { value: 45_000, min: 6_000, max: 60_000 };
-        let streams = StreamsConfig {
-            modern: ModernConfig { session_timeout_ms, offloads_assignor: false, ..ModernConfig::default() },
-            initial_rebalance_delay_ms: 8,
-            standby_replicas: BoundedDefault { value: 3, min: 0, max: 4 },
-            rack_aware_tags: vec!["zone".into()],
-            acceptable_recovery_lag: 9,
-            keeps_descriptions: true,
-            ..StreamsConfig::default()
-        };
-        let found = groups(&config);
-        assert_eq!((found.consumer, found.streams), (consumer, streams));
+        let GroupsConfig { consumer, streams, .. } = (&config).into();
+        assert_eq!((consumer.modern.max_size, consumer.regex_refresh_interval_ms), (7, 20_000));
+        assert_eq!(consumer.assignors, ["range", "uniform"]);
+        assert!(consumer.allows_upgrade && !consumer.allows_downgrade);
+        assert_eq!(
+            streams.modern.session_timeout_ms,
+            BoundedDefault { value: 45_000, min: 6_000, max: 60_000 }
+        );
+        assert!(consumer.modern.offloads_assignor && !streams.modern.offloads_assignor);
+        assert_eq!((streams.initial_rebalance_delay_ms, streams.acceptable_recovery_lag), (8, 9));
+        assert_eq!(streams.standby_replicas, BoundedDefault { value: 3, min: 0, max: 4 });
+        assert_eq!(streams.rack_aware_tags, ["zone"]);
+        assert!(streams.description_plugin.is_some());
     }
 
     #[test]
@@ -256,16 +190,16 @@ mod tests {
             "group.share.initialize.retry.interval.ms=8",
             "group.share.max.size=7",
         ]);
-        let modern = ModernConfig { max_size: 7, ..ModernConfig::default() };
-        let expected = ShareConfig { modern, assigns_at_once: false, initialize_retry_interval_ms: 8 };
-        assert_eq!(groups(&config).share, expected);
+        let share = GroupsConfig::from(&config).share;
+        assert_eq!((share.modern.max_size, share.initialize_retry_interval_ms), (7, 8));
+        assert!(share.is_assignment_interval_set);
     }
 
     #[test]
     fn uses_the_limit_when_a_stored_value_exceeds_it() {
         let stored = Overrides::from([("group.streams.assignment.interval.ms".into(), "9000".into())]);
         let limited = config(&["group.streams.max.assignment.interval.ms=2000"]);
-        let found = groups(&limited.with_dynamic_configs(&stored, &Overrides::new()));
+        let found = GroupsConfig::from(&limited.with_dynamic_configs(&stored, &Overrides::new()));
         assert_eq!(found.streams.modern.assignment_interval_ms.value, 2_000);
     }
 

@@ -16,15 +16,15 @@ use base64::{
     Engine as _, alphabet,
     engine::general_purpose::{GeneralPurpose, NO_PAD},
 };
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, ConfigError, ConfigErrors};
 use ottla_types::show_id;
 use rand::RngCore;
 use uuid::Uuid;
 
-use crate::cli::{StorageCommand, load_config};
+use crate::cli::{StorageCommand, inspect_config};
 
+pub use identity::ensure_formatted;
 pub(crate) use identity::identity_problems;
-pub use identity::{NodeIdentity, ensure_formatted};
 
 /// Output and exit code of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,15 +38,19 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    fn failed(message: impl AsRef<str>) -> Self {
-        Self { out: String::new(), err: format!("{}\n", message.as_ref()), code: 1 }
-    }
-
     /// Adds a line for standard output.
     fn say(&mut self, line: impl AsRef<str>) {
         self.out.push_str(line.as_ref());
         self.out.push('\n');
     }
+}
+
+/// Loads a configuration. As in Kafka, the SASL settings may be incomplete, because the JAAS file is often
+/// named only in the environment of the service.
+fn load_config(file: &Path, environment: &[(String, String)]) -> Result<BrokerConfig, String> {
+    let (loaded, mut errors) = inspect_config(Some(file), environment, &[])?;
+    errors.retain(|error| !matches!(error, ConfigError::Rule { place, .. } if place.starts_with("sasl.")));
+    if errors.is_empty() { Ok(loaded.broker) } else { Err(ConfigErrors(errors).to_string()) }
 }
 
 /// Runs a command of the storage tool.
@@ -55,20 +59,23 @@ pub fn run(
     environment: &[(String, String)],
     rng: &mut dyn RngCore,
 ) -> CommandOutput {
-    let load = |config: &Path| load_config(Some(config), environment, &[]).map(|loaded| loaded.broker);
-    match command {
+    let load = |config: &Path| load_config(config, environment);
+    let mut outcome = CommandOutput::default();
+    let result = match command {
         StorageCommand::RandomUuid => {
-            let mut outcome = CommandOutput::default();
             outcome.say(show_id(random_id(rng)));
-            outcome
+            Ok(())
         }
-        StorageCommand::Info { config } => {
-            load(config).map_or_else(CommandOutput::failed, |config| info::run(&config))
-        }
+        StorageCommand::Info { config } => load(config).map(|config| outcome = info::run(&config)),
         StorageCommand::Format(args) => {
-            load(&args.config).map_or_else(CommandOutput::failed, |config| format::run(args, &config, rng))
+            load(&args.config).and_then(|config| format::run(args, &config, rng, &mut outcome))
         }
+    };
+    if let Err(message) = result {
+        outcome.err += &format!("{message}\n");
+        outcome.code = 1;
     }
+    outcome
 }
 
 /// Returns a random id (version 4) whose text does not begin with a dash. On a command line, a dash would

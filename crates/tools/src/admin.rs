@@ -1,17 +1,10 @@
-//! Admin client types that several tools share, and helpers that parse and print them as Kafka's tools do.
+//! Parses and prints values of the admin client as Kafka's tools do.
 
-pub(crate) use ottla_client::{
-    AbortTransactionSpec, CommittedOffset, Config, ConfigScope, Group, GroupListing, Member, OffsetSpec,
-    Partition, Resource, ShareGroup, SharePartitionProgress, StreamsGroup, Topic, TransactionFilter,
-    assigned, by_topic, text, topic_name,
-};
+use ottla_client::AbortTransactionSpec;
 use ottla_codec::messages::describe_configs_response::DescribeConfigsSynonym;
 use regex::Regex;
 
-use crate::{
-    exception::{Exception, Result},
-    java,
-};
+use crate::{Exception, Result};
 
 /// Compiles a list of topics into a pattern. As in Kafka, commas separate alternatives, and spaces and
 /// surrounding quotes are ignored.
@@ -22,7 +15,7 @@ pub(crate) fn topic_pattern(text: &str) -> Result<Regex> {
     let plain = text.trim().replace(',', "|").replace(' ', "");
     let plain = plain.trim_matches(['"', '\'']);
     Regex::new(&format!("^(?:{plain})$"))
-        .map_err(|_| Exception::new("java.lang.RuntimeException", format!("{plain} is an invalid regex.")))
+        .map_err(|_| Exception::runtime(format!("{plain} is an invalid regex.")))
 }
 
 /// Returns a synonym as Kafka's tools print it: `SOURCE:name=value`.
@@ -39,11 +32,6 @@ pub(crate) fn show_synonym(synonym: &DescribeConfigsSynonym) -> String {
         _ => "UNKNOWN",
     };
     format!("{source}:{}={}", &*synonym.name, synonym.value.as_deref().unwrap_or("null"))
-}
-
-/// Sorts the entries of each configuration as Kafka's tools print them.
-pub(crate) fn in_printed_order(configs: Vec<Config>) -> Vec<Config> {
-    configs.into_iter().map(|config| Config(java::map_order(config.0, |entry| &entry.name))).collect()
 }
 
 /// Returns a transaction to abort as Kafka's tools print it.

@@ -15,12 +15,7 @@ use tokio::{
 pub(crate) use format::{ConsumedRecord, Formatter};
 pub(crate) use setup::{Limits, formatter, settings};
 
-use crate::{
-    console::{self, Console},
-    exception::{Exception, Exit, Result},
-    options::ParsedOptions,
-    random::random,
-};
+use crate::{Console, Exception, Exit, ParsedOptions, Result, console, random::random};
 
 /// Maximum time in milliseconds that a leader waits for records before it responds to a fetch.
 pub(crate) const MAX_WAIT: i32 = 500;
@@ -61,12 +56,8 @@ pub(crate) fn end(
     options: &ParsedOptions,
     console: &mut Console,
 ) -> Result<(), Exit> {
-    let code = result.map_err(|exit| match exit {
-        Exit::Uncaught(error) => {
-            Exit::refused(format!("Unknown error when running consumer: \n{}", error.trace()))
-        }
-        printed => printed,
-    })?;
+    let refuse = |error: Exception| format!("Unknown error when running consumer: \n{}", error.trace());
+    let code = result.map_err(|exit| exit.catch(|error| Exit::refused(refuse(error))))?;
     if options.has("enable-systest-events") {
         console.line("shutdown_complete");
     }

@@ -5,9 +5,8 @@
 
 mod class;
 mod client;
-mod errors;
 
-use ottla_client::{CallError, Error};
+use ottla_client::Error;
 use ottla_types::ErrorCode;
 
 pub(crate) use self::class::Class;
@@ -25,7 +24,7 @@ pub(crate) struct Exception {
     pub message: String,
     /// Kafka's error code; `NONE` for an error of the tool itself.
     pub code: ErrorCode,
-    /// True if the error is transient, in which case [`Client`](crate::client::Client) retries the request.
+    /// True if the error is transient, so that the same request can succeed soon.
     pub retriable: bool,
     cause: Option<Box<Self>>,
 }
@@ -51,6 +50,11 @@ impl Exception {
         Self::of(Class::IllegalArgument, message)
     }
 
+    /// Creates a `RuntimeException`.
+    pub(crate) fn runtime(message: impl Into<String>) -> Self {
+        Self::new("java.lang.RuntimeException", message)
+    }
+
     /// Creates a `TerseException`, which many tools print without a stack trace.
     pub(crate) fn terse(message: impl Into<String>) -> Self {
         Self::of(Class::Terse, message)
@@ -69,8 +73,7 @@ impl Exception {
     /// still loading.
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
         let class = Class::Code(code);
-        let (_, text) = errors::exception(code);
-        let message = message.unwrap_or(text).to_owned();
+        let message = message.unwrap_or(code.message()).to_owned();
         Self { class, message, code, retriable: Error::from_code(code, None).is_retriable(), cause: None }
     }
 
@@ -79,10 +82,7 @@ impl Exception {
     /// # Errors
     /// The exception for `code`.
     pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
-        match ErrorCode(code) {
-            ErrorCode::NONE => Ok(()),
-            code => Err(Self::from_code(code, message)),
-        }
+        Ok(Error::check(code, message)?)
     }
 
     /// Adds the exception that caused this one.
@@ -172,8 +172,14 @@ impl Exit {
     /// Prints the message of an exception before its stack trace, as several tools do.
     #[must_use]
     pub(crate) fn with_message(self) -> Self {
+        self.catch(|exception| Self::refused(format!("{exception}\n{}", exception.trace())))
+    }
+
+    /// Converts an uncaught exception with `handler`, like a `catch` block in a Java tool's `main`.
+    #[must_use]
+    pub(crate) fn catch(self, handler: impl FnOnce(Exception) -> Self) -> Self {
         match self {
-            Self::Uncaught(exception) => Self::refused(format!("{exception}\n{}", exception.trace())),
+            Self::Uncaught(exception) => handler(exception),
             printed => printed,
         }
     }

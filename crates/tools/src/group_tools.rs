@@ -13,13 +13,9 @@ pub(crate) use self::time::utc_offset;
 pub(crate) use delete::{delete_offsets, show_deleted};
 pub(crate) use list::GroupType;
 
-use crate::{
-    client::{Client, Settings},
-    console::{self, Console},
-    exception::{Class, Exception, Exit, Result},
-    java,
-    options::ParsedOptions,
-};
+use ottla_client::Client;
+
+use crate::{Console, Exception, Exit, ParsedOptions, Result, Settings, console, exception::Class, java};
 
 /// The options that tell `--reset-offsets` how to choose the new offsets. Kafka calls them scenarios.
 const SCENARIOS: [&str; 8] = [
@@ -106,10 +102,8 @@ pub(crate) fn check_describe(options: &ParsedOptions) -> Result<(), Exit> {
 
 /// Refuses `--execute` together with `--dry-run`.
 pub(crate) fn check_mode(options: &ParsedOptions) -> Result<(), Exit> {
-    if options.has("dry-run") && options.has("execute") {
-        return Err(options.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
-    }
-    Ok(())
+    let text = "Option [reset-offsets] only accepts one of [execute] and [dry-run]";
+    options.refuse_if(options.has("dry-run") && options.has("execute"), text)
 }
 
 /// Rejects a command line with more than one of the [`SCENARIOS`].

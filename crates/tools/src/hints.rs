@@ -8,14 +8,11 @@ use std::{
     sync::{Once, OnceLock},
 };
 
-use ottla_client::Error;
+use ottla_client::{Client, Error};
 use ottla_config::{CLIENT_KEYS, closest, table};
-use ottla_types::ErrorCode;
+use ottla_types::{ErrorCode, NodeId};
 
-use crate::{
-    client::{Client, Settings},
-    console,
-};
+use crate::{Settings, console};
 
 /// The hint for the error that makes the tool exit. It is printed last, so that a long usage text does not
 /// hide it.
@@ -76,6 +73,16 @@ pub(crate) fn client_keys(settings: &Settings) {
 pub(crate) async fn is_topic_missing(client: &Client, topic: &str) -> Result<bool, Error> {
     let error = client.named_topics(&[topic]).await?.pop().and_then(Result::err);
     Ok(error.is_some_and(|error| error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+}
+
+/// Calls [`Client::leaders_for_writing`], and tells the user if that has created the topic.
+pub(crate) async fn leaders_for_writing(client: &Client, topic: &str) -> Result<Vec<NodeId>, Error> {
+    let is_new = is_topic_missing(client, topic).await?;
+    let leaders = client.leaders_for_writing(topic).await?;
+    if is_new {
+        report_created_topic(client, topic).await;
+    }
+    Ok(leaders)
 }
 
 /// Tells the user that the tool has triggered the automatic creation of a topic, and suggests an existing

@@ -1,9 +1,9 @@
 //! Reproduces the behavior of Java's standard library that is visible in the output of Kafka's tools, such as
-//! the iteration order of a `HashMap` and the formatting of numbers.
+//! the iteration order of a `HashMap` and the splitting of strings.
 
 use ottla_types::{SharedSort as _, TopicPartition, java_string_hash};
 
-use crate::exception::{Class, Exception, Result};
+use crate::{Exception, Result, exception::Class};
 
 /// Default initial capacity of a Java `HashMap`.
 pub(crate) const DEFAULT_CAPACITY: usize = 16;
@@ -51,6 +51,12 @@ pub(crate) fn split(text: &str, separator: char) -> Vec<&str> {
     parts
 }
 
+/// Removes the empty parts at the end, except for the first part.
+pub(crate) fn without_trailing_empty(mut parts: Vec<&str>) -> Vec<&str> {
+    parts.truncate(parts.iter().rposition(|part| !part.is_empty()).map_or(1, |last| last + 1));
+    parts
+}
+
 /// Parses a number like `Integer.parseInt`.
 ///
 /// # Errors
@@ -59,35 +65,9 @@ pub(crate) fn parse_int(text: &str) -> Result<i32> {
     text.parse().map_err(|_| Exception::of(Class::NumberFormat, format!("For input string: \"{text}\"")))
 }
 
-/// Formats a number like `Double.toString`: `1024.0`, or `1.0E7` for very large and very small numbers.
-pub(crate) fn show_double(number: f64) -> String {
-    show_number(number, format!("{number:?}"), &format!("{number:e}"))
-}
-
-/// Formats a number like `Float.toString`.
-pub(crate) fn show_float(number: f32) -> String {
-    show_number(number.into(), format!("{number:?}"), &format!("{number:e}"))
-}
-
-/// Chooses between the plain and the scientific form of a number, with Java's limits.
-fn show_number(number: f64, plain: String, scientific: &str) -> String {
-    if number.is_nan() {
-        return "NaN".into();
-    }
-    if number.is_infinite() {
-        return if number > 0.0 { "Infinity".into() } else { "-Infinity".into() };
-    }
-    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
-        return plain;
-    }
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((scientific, "0"));
-    let point = if digits.contains('.') { "" } else { ".0" };
-    format!("{digits}{point}E{exponent}")
-}
-
 /// Formats all elements and joins them with a separator.
-pub(crate) fn join<T: ToString>(elements: &[T], separator: &str) -> String {
-    elements.iter().map(T::to_string).collect::<Vec<_>>().join(separator)
+pub(crate) fn join(elements: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(separator)
 }
 
 #[cfg(test)]
@@ -123,7 +103,7 @@ mod tests {
             (12_345_678.9, "1.23456789E7"),
             (-1e-4, "-1.0E-4"),
         ] {
-            assert_eq!(show_double(number), text);
+            assert_eq!(ottla_types::java_double(number), text);
         }
     }
 

@@ -6,16 +6,14 @@ mod requests;
 
 use std::io::{self, IsTerminal as _};
 
+use ottla_client::Client;
 use ottla_security_core::Principal;
 use ottla_types::{SharedSort as _, java_string_hash};
 
 use self::acl::{Acls, LITERAL, PREFIXED, pattern_type_name, show_entries};
 use crate::{
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
-    java,
-    options::{ParsedOptions, Syntax, flag, optional, value},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect, java,
+    options::{BROKERS, CONTROLLERS, Syntax, flag, optional, value},
     wait,
 };
 
@@ -25,8 +23,8 @@ static SYNTAX: Syntax = Syntax {
         flag("add", "Adds ACLs."),
         value("allow-host", "ADDRESS", "Address from which --allow-principal has access. Default: *, all."),
         value("allow-principal", "TYPE:NAME", "Principal that gets access. User:* stands for all users."),
-        value("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas."),
-        value("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas."),
+        CONTROLLERS,
+        BROKERS,
         flag("cluster", "Resource: the cluster."),
         optional("command-config", "FILE", "File with settings of the client, such as its credentials."),
         flag("consumer", "Stands for Read and Describe on --topic, and Read on --group."),
@@ -60,20 +58,20 @@ static SYNTAX: Syntax = Syntax {
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let options = SYNTAX.parse_or_usage(args)?;
-    check(&options)?;
-    wait(execute(&options, console)).map_err(|exit| exit.print_to_stdout("Error while executing ACL command"))
+    let action = check(&options)?;
+    wait(execute(action, &options, console))
+        .map_err(|exit| exit.print_to_stdout("Error while executing ACL command"))
 }
 
-/// Validates the combination of options.
-fn check(options: &ParsedOptions) -> Result<(), Exit> {
+/// Validates the combination of options, and returns the action.
+fn check(options: &ParsedOptions) -> Result<&'static str, Exit> {
     let has = |name: &str| options.has(name);
     let brokers = has("bootstrap-server");
     let controllers = has("bootstrap-controller");
     let choice = "of --bootstrap-server or --bootstrap-controller must be specified";
     options.refuse_if(brokers && controllers, &format!("Only one {choice}"))?;
     options.refuse_if(!brokers && !controllers, &format!("One {choice}"))?;
-    let actions = ["add", "remove", "list"].into_iter().filter(|name| has(name)).count();
-    options.refuse_if(actions != 1, "Command must include exactly one action: --list, --add, --remove. ")?;
+    let action = options.action(&["add", "remove", "list"], "--list, --add, --remove. ")?;
     let changes = ["producer", "consumer", "allow-host", "allow-principal", "deny-host", "deny-principal"];
     options.exclude("list", &changes)?;
     for role in ["producer", "consumer"] {
@@ -94,20 +92,16 @@ fn check(options: &ParsedOptions) -> Result<(), Exit> {
         has("consumer") && (!has("topic") || !has("group") || has_non_consumer_resource),
         "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
          option should be specified.",
-    )
+    )?;
+    Ok(action)
 }
 
-async fn execute(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let settings = Settings::load(options.value("command-config")?)?;
-    let settings =
-        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
-    let client = connect(&settings)?;
-    if options.has("add") {
-        add(&client, options, console).await
-    } else if options.has("remove") {
-        remove(&client, options, console).await
-    } else {
-        Ok(list(&client, options, console).await?)
+async fn execute(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let client = connect(&Settings::of(options)?)?;
+    match action {
+        "add" => add(&client, options, console).await,
+        "remove" => remove(&client, options, console).await,
+        _ => Ok(list(&client, options, console).await?),
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
+use ottla_client::{Client, Destination, Node};
 use ottla_codec::{
     api::{self, APIS, Api},
-    messages::ApiVersionsRequest,
+    messages::ApiVersionsResponse,
 };
 use ottla_types::CollectTree as _;
 
 use crate::{
-    client::{Client, Destination, Node, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, Result, Settings,
+    client::api_versions,
+    connect, java,
     options::{CONFIG, SERVERS, Syntax},
     wait,
 };
@@ -20,9 +21,6 @@ static SYNTAX: Syntax = Syntax {
     about: "This tool prints which versions of Kafka's APIs each broker supports.",
     options: &[SERVERS, CONFIG],
 };
-
-/// Name of the call in error messages.
-const CALL: &str = "apiVersions";
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     execute(args, console).map_err(Exit::with_message)
@@ -44,30 +42,12 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
         let nodes: Vec<_> =
             (1..).zip(servers.split(',')).map(|(id, server)| show_node(server, -id, None)).collect();
         let text = format!("Request METADATA failed on brokers [{}]", nodes.join(", "));
-        return Err(Exception::new("java.lang.RuntimeException", text));
+        return Err(Exception::runtime(text));
     };
     for Node { id, address: (host, port), rack, .. } in cluster.nodes {
-        let request = |_| {
-            let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
-            software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
-        };
-        let response = client.call(CALL, Destination::Node(id), request, |_, response| {
-            Exception::check(response.error_code, None)?;
-            Ok(response
-                .api_keys
-                .iter()
-                // Leave out Ottla's private APIs, which Kafka's tool does not see.
-                .filter(|api| api.api_key < api::OTTLA_RAFT)
-                .map(|api| (api.api_key, (api.min_version, api.max_version)))
-                .collect_tree())
-        });
-        let response = response
-            .await
-            .map_or_else(|exception: Exception| format!("ERROR: {exception}"), |versions| show(&versions));
-        console.line(format_args!(
-            "{} -> {response}",
-            show_node(&format!("{host}:{port}"), id, rack.as_deref())
-        ));
+        let response = api_versions(client, "apiVersions", Destination::Node(id)).await;
+        let text = response.map_or_else(|exception| format!("ERROR: {exception}"), |it| show(&it));
+        console.line(format_args!("{} -> {text}", show_node(&format!("{host}:{port}"), id, rack.as_deref())));
     }
     Ok(())
 }
@@ -78,13 +58,13 @@ fn show_node(address: &str, id: i32, rack: Option<&str>) -> String {
 }
 
 /// Formats the supported versions by API key, including the APIs of Kafka's brokers that this broker lacks.
-fn show(versions: &BTreeMap<i16, (i16, i16)>) -> String {
-    let missing =
-        APIS.iter().filter(|api| api.broker && !versions.contains_key(&api.key)).map(|api| (api.key, None));
-    let all: BTreeMap<i16, _> =
-        versions.iter().map(|(key, versions)| (*key, Some(*versions))).chain(missing).collect_tree();
-    let lines: Vec<_> = all.into_iter().map(|(key, versions)| line(key, versions)).collect();
-    format!("(\n\t{}\n)", lines.join(",\n\t"))
+fn show(response: &ApiVersionsResponse) -> String {
+    let mut all: BTreeMap<i16, _> =
+        APIS.iter().filter(|api| api.broker).map(|api| (api.key, None)).collect_tree();
+    // Leave out Ottla's private APIs, which Kafka's tool does not see.
+    let public = response.api_keys.iter().filter(|api| api.api_key < api::OTTLA_RAFT);
+    all.extend(public.map(|api| (api.api_key, Some((api.min_version, api.max_version)))));
+    format!("(\n\t{}\n)", java::join(all.into_iter().map(|(key, versions)| line(key, versions)), ",\n\t"))
 }
 
 fn line(key: i16, versions: Option<(i16, i16)>) -> String {

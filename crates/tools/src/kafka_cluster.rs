@@ -1,28 +1,19 @@
 //! `kafka-cluster`: prints the cluster's id and nodes, and removes brokers from the cluster.
 
+use ottla_client::{Client, Cluster, Node};
 use ottla_types::ErrorCode;
 
 use crate::{
-    client::{Client, Cluster, Node, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
-    java,
-    subcommands::{Arg, Command, ParsedCommand, Program, setting, switch},
+    Console, Exception, Exit, Result, connect, java,
+    options::{BROKERS, CONFIG, CONTROLLERS, Opt, flag, value},
+    subcommands::{Command, ParsedCommand, Program},
     wait,
 };
 
-const SERVER: Arg =
-    setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
-        .short('b')
-        .one_of();
-const CONTROLLER: Arg =
-    setting("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.")
-        .short('C')
-        .one_of();
-const OLD_CONFIG: Arg = setting("config", "FILE", "Deprecated: the same as --command-config.");
-const CONFIG: Arg =
-    setting("command-config", "FILE", "File with settings of the client, such as its credentials.")
-        .short('c');
+const SERVER: Opt = BROKERS.short('b').one_of();
+const CONTROLLER: Opt = CONTROLLERS.short('C').one_of();
+const OLD_CONFIG: Opt = value("config", "FILE", "Deprecated: the same as --command-config.");
+const CLIENT_CONFIG: Opt = CONFIG.short('c');
 
 static PROGRAM: Program = Program {
     name: "kafka-cluster",
@@ -32,15 +23,15 @@ static PROGRAM: Program = Program {
         Command {
             name: "cluster-id",
             help: "Prints the id of the cluster.",
-            options: &[OLD_CONFIG, CONFIG, SERVER, CONTROLLER],
+            options: &[OLD_CONFIG, CLIENT_CONFIG, SERVER, CONTROLLER],
         },
         Command {
             name: "unregister",
             help: "Unregisters a broker that has permanently left the cluster.",
             options: &[
                 OLD_CONFIG,
-                CONFIG,
-                setting("id", "ID", "Id of the broker.").short('i').required(),
+                CLIENT_CONFIG,
+                value("id", "ID", "Id of the broker.").short('i').required(),
                 SERVER,
                 CONTROLLER,
             ],
@@ -50,8 +41,8 @@ static PROGRAM: Program = Program {
             help: "Prints the addresses of all brokers or controllers.",
             options: &[
                 OLD_CONFIG,
-                CONFIG,
-                switch("include-fenced-brokers", "Also prints brokers that are not running."),
+                CLIENT_CONFIG,
+                flag("include-fenced-brokers", "Also prints brokers that are not running."),
                 SERVER,
                 CONTROLLER,
             ],
@@ -76,9 +67,8 @@ fn execute(command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
             "Option --config has been deprecated and will be removed in a future version. {advice}"
         ));
     }
-    let settings = Settings::load(command.value("command-config").or(command.value("config")))?;
+    let settings = command.settings(command.value("command-config").or(command.value("config")))?;
     let controllers = command.value("bootstrap-controller");
-    let settings = settings.with_nodes(controllers, command.value("bootstrap-server"));
     let include_fenced = command.has("include-fenced-brokers");
     if include_fenced && controllers.is_some() {
         let text = "The option --include-fenced-brokers is only supported with --bootstrap-server option";

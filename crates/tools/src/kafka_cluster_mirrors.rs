@@ -12,11 +12,10 @@ use ottla_mirror_state::{MirrorChange, Patterns, Values};
 use serde_json::json;
 
 use crate::{
+    Console, Exit, ParsedOptions,
     commands::{Connection, ConnectionOptions, UNHEALTHY},
-    console::Console,
-    exception::Exit,
     mirrors::{MirrorCommand, PrintedRefusal, parse_kind},
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 

@@ -6,13 +6,13 @@ mod quotas;
 mod resources;
 mod values;
 
+use ottla_client::Client;
 use ottla_types::ErrorCode;
 
 use crate::{
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Class, Exception, Exit, Result},
-    options::{CONFIG, ParsedOptions, Syntax, flag, value},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect,
+    exception::Class,
+    options::{BROKERS, CONFIG, CONTROLLERS, Syntax, flag, value},
     wait,
 };
 use entities::Entities;
@@ -25,8 +25,8 @@ static SYNTAX: Syntax = Syntax {
         value("add-config-file", "FILE", "Sets the values of a .properties file."),
         flag("all", "With --describe: also values from configuration files, and defaults."),
         flag("alter", "Changes configurations."),
-        value("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas."),
-        value("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas."),
+        CONTROLLERS,
+        BROKERS,
         value("broker", "ID", "The broker with this id."),
         flag("broker-defaults", "Values for all brokers."),
         value("broker-logger", "ID", "Log levels of the broker with this id."),
@@ -79,16 +79,11 @@ fn is_plain(error: &Exception) -> bool {
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let options = SYNTAX.parse(args)?;
-    if options.has("alter") == options.has("describe") {
-        return Err(options.usage("Command must include exactly one action: --describe, --alter"));
-    }
+    let action = options.action(&["describe", "alter"], "--describe, --alter")?;
     options.exclude("describe", &["add-config", "delete-config"])?;
     let entities = Entities::new(&options)?;
-    let settings = Settings::load(options.value("command-config")?)?;
-    let settings =
-        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
-    let client = connect(&settings)?;
-    if options.has("describe") {
+    let client = connect(&Settings::of(&options)?)?;
+    if action == "describe" {
         return Ok(wait(describe(&client, &options, &entities, console))?);
     }
     if entities.kinds.len() != entities.names.len() {

@@ -14,21 +14,20 @@ mod modern;
 
 use std::time::Duration;
 
-use ottla_client::{Consumer, FetchOptions, FetchedRecord, LeaderFetchResult};
+use ottla_client::{Client, Consumer, FetchOptions, FetchedRecord, LeaderFetchResult, OffsetSpec, Topic};
 use ottla_types::{CollectTree as _, TopicPartition, is_internal_topic};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{
-    admin::{OffsetSpec, topic_pattern},
-    client::{Client, Settings, connect},
-    console::{self, Console},
+    Console, Exit, ParsedOptions, Result, Settings,
+    admin::topic_pattern,
+    connect, console,
     console_consumers::{
         self, ConsumedRecord, Formatter, Limits, MAX_BYTES, MAX_WAIT, end, formatter, none_if_retriable,
         options, output_closed, report_fatal_error, timed_out, until_signal,
     },
-    exception::{Exit, Result},
     hints,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 use group::Membership;
@@ -89,9 +88,8 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 fn check(options: &ParsedOptions) -> Result<(), Exit> {
-    if options.has("topic") == options.has("include") {
-        return Err(options.usage("Exactly one of the following arguments is required: [topic], [include]"));
-    }
+    let text = "Exactly one of the following arguments is required: [topic], [include]";
+    options.refuse_if(options.has("topic") == options.has("include"), text)?;
     if options.has("partition") {
         options.refuse_if(!options.has("topic"), "The topic is required when partition is specified.")?;
         options.reject_both("from-beginning", "offset")?;
@@ -198,11 +196,7 @@ impl<'a> ConsoleConsumer<'a> {
             formatter,
             start,
             limits: Limits::of(given)?,
-            commit_interval: if commits {
-                Some(settings.millis("auto.commit.interval.ms", 5000)?)
-            } else {
-                None
-            },
+            commit_interval: commits.then(|| settings.millis("auto.commit.interval.ms", 5000)).transpose()?,
             printed: 0,
             must_join,
             next_heartbeat: Instant::now(),
@@ -323,12 +317,7 @@ impl<'a> ConsoleConsumer<'a> {
     /// Returns the topics that `--topic` and `--include` select.
     async fn topics(&self) -> Result<Vec<String>> {
         if let Some(topic) = self.options.value("topic")? {
-            // The brokers may create the topic automatically.
-            let is_new = hints::is_topic_missing(self.client, topic).await?;
-            let count = self.client.leaders_for_writing(topic).await?.len();
-            if is_new {
-                hints::report_created_topic(self.client, topic).await;
-            }
+            let count = hints::leaders_for_writing(self.client, topic).await?.len();
             if let Some(partition) = self.options.number::<i32>("partition")?
                 && !usize::try_from(partition).is_ok_and(|index| index < count)
             {
@@ -350,8 +339,6 @@ impl<'a> ConsoleConsumer<'a> {
         }
         let mut metadata = self.client.topics().await?;
         metadata.retain(|topic| topics.contains(&topic.name));
-        let all =
-            metadata.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one.index)));
-        Ok(all.map(|(topic, index)| TopicPartition::new(topic.name.as_str(), index)).collect())
+        Ok(metadata.iter().flat_map(Topic::named_partitions).map(|(at, _)| at).collect())
     }
 }

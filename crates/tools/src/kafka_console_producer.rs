@@ -6,11 +6,10 @@ mod sender;
 use std::io::{self, IsTerminal as _};
 
 use crate::{
-    client::{Settings, connect},
-    console::Console,
-    exception::{Class, Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect,
+    exception::Class,
     input_lines::read_lines,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, optional, value},
+    options::{CONFIG, SERVERS, Syntax, flag, optional, value},
     wait,
 };
 use lines::LineReader;

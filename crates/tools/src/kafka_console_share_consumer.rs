@@ -20,14 +20,14 @@ use tokio::{
 };
 
 use crate::{
-    client::{Settings, config, connect},
-    console::{self, Console},
+    Console, Exception, Exit, ParsedOptions, Result, Settings,
+    client::config,
+    connect, console,
     console_consumers::{
         self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, options, output_closed, report_fatal_error,
         timed_out, until_signal,
     },
-    exception::{Exception, Exit, Result},
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 use acquired::AcknowledgeType;

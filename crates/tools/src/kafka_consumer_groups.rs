@@ -1,21 +1,19 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, and changes their offsets.
 
-mod delete;
 mod describe;
 mod reset;
 
+use ottla_client::Client;
 use regex::Regex;
 
 use crate::{
-    client::Client,
-    console::{self, Console},
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, console,
     group_tools::{
         self, canonical_name, check_available, check_describe, check_mode, check_scenario, check_scope,
         options, parse_filter_list,
     },
     java,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, optional, value},
+    options::{CONFIG, SERVERS, Syntax, flag, optional, value},
     wait,
 };
 
@@ -62,8 +60,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let options = SYNTAX.parse(args)?;
     check(&options)?;
     let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
-    let text = format!("Command must include exactly one action: {actions}");
-    options.refuse_if(options.count(&ACTIONS) != 1, &text)?;
+    let action = options.action(&ACTIONS, &actions)?;
     if let Some(regex) = options.value("validate-regex").map_err(|error| options.usage(error))? {
         match Regex::new(regex) {
             Ok(_) => console.line(format_args!("The regular expression `{regex}` is valid.")),
@@ -71,23 +68,21 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
         }
         return Ok(());
     }
-    group_tools::end(run(&options, console), "consumer", &options, console)
+    group_tools::end(run(action, &options, console), "consumer", &options, console)
 }
 
-fn run(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let client = group_tools::connect(options)?;
     wait(async {
-        if options.has("list") {
-            Ok(list(&client, options, console).await?)
-        } else if options.has("describe") {
-            Ok(describe::describe(&client, options, console).await?)
-        } else if options.has("delete") {
-            Ok(delete::groups(&client, options, console).await?)
-        } else if options.has("delete-offsets") {
-            let group = options.value("group")?.unwrap_or_default();
-            Ok(group_tools::delete_offsets(&client, group, &options.values("topic"), console).await?)
-        } else {
-            reset::reset(&client, options, console).await
+        match action {
+            "list" => Ok(list(&client, options, console).await?),
+            "describe" => Ok(describe::describe(&client, options, console).await?),
+            "delete" => Ok(delete(&client, options, console).await?),
+            "reset-offsets" => reset::reset(&client, options, console).await,
+            _ => {
+                let group = options.value("group")?.unwrap_or_default();
+                Ok(group_tools::delete_offsets(&client, group, &options.values("topic"), console).await?)
+            }
         }
     })
 }
@@ -144,6 +139,16 @@ async fn list(client: &Client, options: &ParsedOptions, console: &mut Console) -
     groups.iter().for_each(|group| {
         row(&group.id, canonical_name(&TYPES, &group.kind), canonical_name(&STATES, &group.state))
     });
+    Ok(())
+}
+
+async fn delete(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let mut outcomes = Vec::new();
+    for id in java::map_order(group_ids(client, options).await?, |id| id) {
+        let outcome = client.delete_group(&id).await.map_err(Into::into);
+        outcomes.push((id, outcome));
+    }
+    group_tools::show_deleted("consumer", &outcomes, console);
     Ok(())
 }
 

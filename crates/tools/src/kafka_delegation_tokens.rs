@@ -2,21 +2,21 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use ottla_client::{Error, text};
-use ottla_codec::messages::{
-    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
-    RenewDelegationTokenRequest, create_delegation_token_request::CreatableRenewers,
-    describe_delegation_token_request::DescribeDelegationTokenOwner,
+use ottla_client::{Client, Destination, Error, text};
+use ottla_codec::{
+    ErrorCodes, Request,
+    messages::{
+        CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
+        RenewDelegationTokenRequest, create_delegation_token_request::CreatableRenewers,
+        describe_delegation_token_request::DescribeDelegationTokenOwner,
+    },
 };
 use ottla_security_core::Principal;
 use time::{OffsetDateTime, UtcOffset};
 
 use crate::{
-    client::{Client, Destination, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
-    java,
-    options::{ParsedOptions, SERVERS, Syntax, flag, optional, value},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect, java,
+    options::{SERVERS, Syntax, flag, optional, value},
     wait,
 };
 
@@ -104,6 +104,19 @@ struct Token {
 }
 
 impl Tool<'_> {
+    /// Sends a request whose response has a single error code, and checks that code.
+    async fn send<R: Request<Response: ErrorCodes> + Clone + Sync>(
+        &self,
+        name: &str,
+        request: R,
+    ) -> Result<R::Response> {
+        let response =
+            self.client.send(name, Destination::Any, request).await.map_err(Exception::from_future)?;
+        let mut result = Ok(());
+        response.error_codes(0, &mut |code| result = Error::check(code, None));
+        result.map(|()| response).map_err(Exception::from_future)
+    }
+
     async fn create(&mut self) -> Result<()> {
         let renewers = self.options.principals(RENEWER)?;
         let lifetime: i64 = self.options.number(LIFETIME)?.unwrap_or(-1);
@@ -112,36 +125,28 @@ impl Tool<'_> {
             "Calling create token operation with renewers :[{renewer_list}] , max-life-time-period :{lifetime}"
         ));
         let owner = self.options.principals(OWNER)?.into_iter().next();
-        let request = |_| {
-            let renewers = renewers.iter().map(|one| {
-                CreatableRenewers::default()
-                    .with_principal_type(text(one.kind()))
-                    .with_principal_name(text(one.name()))
-            });
-            let request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(lifetime);
-            let request = request.with_renewers(renewers.collect());
-            match &owner {
-                None => request,
-                Some(owner) => request
-                    .with_owner_principal_type(Some(text(owner.kind())))
-                    .with_owner_principal_name(Some(text(owner.name()))),
-            }
+        let renewer = |one: &Principal| {
+            let renewer = CreatableRenewers::default().with_principal_type(text(one.kind()));
+            renewer.with_principal_name(text(one.name()))
         };
-        let created = self.client.call("createDelegationToken", Destination::Any, request, |_, response| {
-            Error::check(response.error_code, None)?;
-            Ok(Token {
-                id: response.token_id.to_string(),
-                owner: Principal::new(&response.principal_type, &response.principal_name),
-                requester: Principal::new(
-                    &response.token_requester_principal_type,
-                    &response.token_requester_principal_name,
-                ),
-                renewers: renewers.clone(),
-                times: [response.issue_timestamp_ms, response.expiry_timestamp_ms, response.max_timestamp_ms],
-                hmac: response.hmac,
-            })
-        });
-        let token = created.await.map_err(Exception::from_future)?;
+        let mut request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(lifetime);
+        request.renewers = renewers.iter().map(renewer).collect();
+        if let Some(owner) = owner {
+            request.owner_principal_type = Some(text(owner.kind()));
+            request.owner_principal_name = Some(text(owner.name()));
+        }
+        let new = self.send("createDelegationToken", request).await?;
+        let token = Token {
+            id: new.token_id.to_string(),
+            owner: Principal::new(&new.principal_type, &new.principal_name),
+            requester: Principal::new(
+                &new.token_requester_principal_type,
+                &new.token_requester_principal_name,
+            ),
+            renewers,
+            times: [new.issue_timestamp_ms, new.expiry_timestamp_ms, new.max_timestamp_ms],
+            hmac: new.hmac,
+        };
         self.console.line(format_args!("Created delegation token with tokenId : {}", token.id));
         self.print(&[token]);
         Ok(())
@@ -158,27 +163,13 @@ impl Tool<'_> {
         let malformed = |_| Exception::illegal_argument("The value of --hmac is not in base64");
         let hmac = Bytes::from(BASE64_STANDARD.decode(hmac).map_err(malformed)?);
         let expiry = if action == "renew" {
-            let request = |_| {
-                RenewDelegationTokenRequest::default().with_hmac(hmac.clone()).with_renew_period_ms(period)
-            };
-            let renewed =
-                self.client.call("renewDelegationToken", Destination::Any, request, |_, response| {
-                    Error::check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
-                });
-            renewed.await
+            let request = RenewDelegationTokenRequest::default().with_renew_period_ms(period);
+            self.send("renewDelegationToken", request.with_hmac(hmac)).await?.expiry_timestamp_ms
         } else {
-            let request = |_| {
-                ExpireDelegationTokenRequest::default()
-                    .with_hmac(hmac.clone())
-                    .with_expiry_time_period_ms(period)
-            };
-            let expired =
-                self.client.call("expireDelegationToken", Destination::Any, request, |_, response| {
-                    Error::check(response.error_code, None).map(|()| response.expiry_timestamp_ms)
-                });
-            expired.await
+            let request = ExpireDelegationTokenRequest::default().with_expiry_time_period_ms(period);
+            self.send("expireDelegationToken", request.with_hmac(hmac)).await?.expiry_timestamp_ms
         };
-        let date = show_time(expiry.map_err(Exception::from_future)?, self.zone);
+        let date = show_time(expiry, self.zone);
         // Kafka's tool prints no newline here.
         self.console.bytes(format!("Completed {action} operation. New expiry date : {date}").as_bytes());
         Ok(())
@@ -190,34 +181,29 @@ impl Tool<'_> {
             true => "Calling describe token operation for current user.".to_owned(),
             false => format!("Calling describe token operation for owners: [{}]", java::join(&owners, ", ")),
         });
-        let request = |_| {
-            let owner_filters = owners.iter().map(|one| {
-                let owner = DescribeDelegationTokenOwner::default().with_principal_type(text(one.kind()));
-                owner.with_principal_name(text(one.name()))
-            });
-            // An empty list selects no token. Without a list, the broker returns all that the user may see.
-            DescribeDelegationTokenRequest::default()
-                .with_owners((!owners.is_empty()).then(|| owner_filters.collect()))
-        };
-        let described =
-            self.client.call("describeDelegationToken", Destination::Any, request, |_, response| {
-                Error::check(response.error_code, None).map(|()| response.tokens)
-            });
-        let tokens = described.await.map_err(Exception::from_future)?.into_iter().map(|one| Token {
-            id: one.token_id.to_string(),
-            owner: Principal::new(&one.principal_type, &one.principal_name),
-            requester: Principal::new(
-                &one.token_requester_principal_type,
-                &one.token_requester_principal_name,
-            ),
-            renewers: one
-                .renewers
-                .iter()
-                .map(|it| Principal::new(&it.principal_type, &it.principal_name))
-                .collect(),
-            times: [one.issue_timestamp, one.expiry_timestamp, one.max_timestamp],
-            hmac: one.hmac,
+        let owner_filters = owners.iter().map(|one| {
+            let owner = DescribeDelegationTokenOwner::default().with_principal_type(text(one.kind()));
+            owner.with_principal_name(text(one.name()))
         });
+        // An empty list selects no token. Without a list, the broker returns all that the user may see.
+        let request = DescribeDelegationTokenRequest::default()
+            .with_owners((!owners.is_empty()).then(|| owner_filters.collect()));
+        let tokens =
+            self.send("describeDelegationToken", request).await?.tokens.into_iter().map(|one| Token {
+                id: one.token_id.to_string(),
+                owner: Principal::new(&one.principal_type, &one.principal_name),
+                requester: Principal::new(
+                    &one.token_requester_principal_type,
+                    &one.token_requester_principal_name,
+                ),
+                renewers: one
+                    .renewers
+                    .iter()
+                    .map(|it| Principal::new(&it.principal_type, &it.principal_name))
+                    .collect(),
+                times: [one.issue_timestamp, one.expiry_timestamp, one.max_timestamp],
+                hmac: one.hmac,
+            });
         let tokens: Vec<_> = tokens.collect();
         self.console.bytes(format!("Total number of tokens : {}", tokens.len()).as_bytes());
         self.print(&tokens);

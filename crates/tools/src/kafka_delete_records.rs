@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::Client;
 use ottla_types::TopicPartition;
 
 use crate::{
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, Result, Settings, connect,
     options::{CONFIG, SERVERS, Syntax, value},
     partition_file, wait,
 };

@@ -13,10 +13,8 @@ mod segment;
 use std::io;
 
 use crate::{
-    console::Console,
-    exception::{Exception, Exit, Result},
-    java,
-    options::{ParsedOptions, Syntax, flag, optional, value},
+    Console, Exception, Exit, ParsedOptions, Result, java,
+    options::{Syntax, flag, optional, value},
 };
 use decoder::{Decoder, PrimitiveDecoder};
 
@@ -129,7 +127,7 @@ fn decoder(options: &ParsedOptions) -> Result<Option<Decoder>> {
             let text = format!(
                 "Failed to load decoder class: {class} is not one of Kafka's text and number decoders"
             );
-            Exception::new("java.lang.RuntimeException", text)
+            Exception::runtime(text)
         })
     };
     let decoder = Decoder::Plain { key: plain("key-decoder-class")?, value: plain("value-decoder-class")? };

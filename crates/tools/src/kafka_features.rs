@@ -4,29 +4,27 @@ mod tables;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_client::{ConfigScope, Resource};
-use ottla_codec::messages::{
-    ApiVersionsRequest, UpdateFeaturesRequest, update_features_request::FeatureUpdateKey,
-};
+use ottla_client::{Client, ConfigScope, Destination, Error, Resource, text};
+use ottla_codec::messages::{UpdateFeaturesRequest, update_features_request::FeatureUpdateKey};
 use ottla_controller_core::{RELEASES, Release};
 use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{
-    admin::text,
-    client::{Client, Destination, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, Result,
+    client::api_versions,
+    connect,
     group_tools::or_dash,
     java,
-    subcommands::{Arg, Command, ParseExit, ParsedCommand, Program, setting, switch},
+    options::{BROKERS, CONFIG, CONTROLLERS, Opt, flag, value},
+    subcommands::{Command, ParseExit, ParsedCommand, Program},
     wait,
 };
 
-const FEATURE: Arg = setting("feature", "NAME=LEVEL", "A feature with its new level. May be repeated.");
-const METADATA: Arg = setting("metadata", "RELEASE", "Deprecated: the release for metadata.version alone.");
-const RELEASE: Arg = setting("release-version", "RELEASE", "All features get the levels of this release.");
-const UNSAFE: Arg = switch("unsafe", "Asks for the change even if it can destroy metadata.");
-const DRY_RUN: Arg = switch("dry-run", "Only checks whether the change is possible.");
+const FEATURE: Opt = value("feature", "NAME=LEVEL", "A feature with its new level. May be repeated.");
+const METADATA: Opt = value("metadata", "RELEASE", "Deprecated: the release for metadata.version alone.");
+const RELEASE: Opt = value("release-version", "RELEASE", "All features get the levels of this release.");
+const UNSAFE: Opt = flag("unsafe", "Asks for the change even if it can destroy metadata.");
+const DRY_RUN: Opt = flag("dry-run", "Only checks whether the change is possible.");
 
 /// Timeout for the requests that a hint needs. When it expires, the update proceeds without the hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,18 +34,12 @@ const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 static PROGRAM: Program = Program {
     name: "kafka-features",
     about: "This tool manages feature flags in Kafka.",
-    options: &[
-        setting("command-config", "FILE", "File with settings of the client, such as its credentials."),
-        setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
-            .exclusive(),
-        setting("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.")
-            .exclusive(),
-    ],
+    options: &[CONFIG, BROKERS.exclusive(), CONTROLLERS.exclusive()],
     commands: &[
         Command {
             name: "describe",
             help: "Shows the supported and the finalized levels.",
-            options: &[setting("node-id", "ID", "Queries this node.")],
+            options: &[value("node-id", "ID", "Queries this node.")],
         },
         Command { name: "upgrade", help: "Raises levels.", options: &[FEATURE, METADATA, RELEASE, DRY_RUN] },
         Command {
@@ -58,19 +50,17 @@ static PROGRAM: Program = Program {
         Command {
             name: "disable",
             help: "Lowers levels to 0.",
-            options: &[setting("feature", "NAME", "A feature. May be repeated."), UNSAFE, DRY_RUN],
+            options: &[value("feature", "NAME", "A feature. May be repeated."), UNSAFE, DRY_RUN],
         },
         Command {
             name: "version-mapping",
             help: "Shows the levels of a release. Needs no cluster.",
-            options: &[setting("release-version", "RELEASE", "The release. The default is the newest one.")],
+            options: &[value("release-version", "RELEASE", "The release. The default is the newest one.")],
         },
         Command {
             name: "feature-dependencies",
             help: "Shows the levels that a feature requires. Needs no cluster.",
-            options: &[
-                setting("feature", "NAME=LEVEL", "A feature with a level. May be repeated.").required()
-            ],
+            options: &[value("feature", "NAME=LEVEL", "A feature with a level. May be repeated.").required()],
         },
     ],
 };
@@ -105,10 +95,7 @@ fn usage_error(message: &str) -> Exit {
 }
 
 async fn execute(command: &ParsedCommand, console: &mut Console) -> Result<()> {
-    let settings = Settings::load(command.value("command-config"))?;
-    let settings =
-        settings.with_nodes(command.value("bootstrap-controller"), command.value("bootstrap-server"));
-    let client = connect(&settings)?;
+    let client = connect(&command.settings(command.value("command-config"))?)?;
     if command.name == "describe" {
         return describe(&client, command, console).await;
     }
@@ -132,14 +119,8 @@ async fn describe(client: &Client, command: &ParsedCommand, console: &mut Consol
         Some(id) => Destination::Node(id),
         None => Destination::Controller,
     };
-    let request = |_| {
-        let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
-        software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
-    };
-    let response = client.call("describeFeatures", to, request, |_, response| {
-        Exception::check(response.error_code, None).map(|()| response)
-    });
-    let mut response = response.await.map_err(Exception::wrap_in_execution_exception)?;
+    let mut response =
+        api_versions(client, "describeFeatures", to).await.map_err(Exception::wrap_in_execution_exception)?;
     response.supported_features.shared_sort_by_key(|feature| feature.name.to_string());
     let epoch = or_dash(Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0));
     for feature in &response.supported_features {
@@ -252,7 +233,7 @@ async fn update(client: &Client, command: &ParsedCommand, levels: &Levels) -> BT
         request.with_validate_only(command.has("dry-run"))
     };
     let response = client.call("updateFeatures", Destination::Controller, request, |_, response| {
-        Exception::check(response.error_code, response.error_message.as_deref())?;
+        Error::check(response.error_code, response.error_message.as_deref())?;
         // Only response versions before 2 have per-feature results.
         let failed = response.results.iter().filter_map(|result| {
             let error = Exception::check(result.error_code, result.error_message.as_deref()).err()?;
@@ -260,9 +241,9 @@ async fn update(client: &Client, command: &ParsedCommand, levels: &Levels) -> BT
         });
         Ok(failed.collect_tree::<BTreeMap<_, _>>())
     });
-    response.await.unwrap_or_else(|error: Exception| {
-        levels.keys().map(|name| (name.clone(), error.clone())).collect_tree()
-    })
+    response
+        .await
+        .unwrap_or_else(|error| levels.keys().map(|name| (name.clone(), error.clone().into())).collect_tree())
 }
 
 /// Returns the highest `min.insync.replicas` of the brokers that do not take it from the cluster's default.

@@ -1,15 +1,16 @@
 //! `kafka-get-offsets`: prints offsets of partitions, for example where each log ends.
 
+use ottla_client::{Client, OffsetSpec};
 use ottla_types::TopicPartition;
 use regex::Regex;
 
 use crate::{
-    admin::{OffsetSpec, topic_pattern},
-    client::{Client, Settings, connect},
-    console::{self, Console},
-    exception::{Class, Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, Settings,
+    admin::topic_pattern,
+    connect, console,
+    exception::Class,
     hints, java,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -47,14 +48,14 @@ const TIMES: [(&str, i64); 6] = [
 ];
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
-    execute(args, console).map_err(|exit| match exit {
-        Exit::Uncaught(exception) => {
-            let terse = matches!(exception.class, Class::Terse | Class::OptionParser(_));
-            let trace = if terse { String::new() } else { exception.trace() };
-            Exit::refused(format!("Error occurred: {exception}\n{trace}"))
-        }
-        printed => printed,
-    })
+    let refuse = |error: Exception| {
+        let terse = matches!(error.class, Class::Terse | Class::OptionParser(_));
+        Exit::refused(format!(
+            "Error occurred: {error}\n{}",
+            if terse { String::new() } else { error.trace() }
+        ))
+    };
+    execute(args, console).map_err(|exit| exit.catch(refuse))
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -177,9 +178,8 @@ async fn offsets(
     let mut selected = Vec::new();
     let mut offline = Vec::new();
     for topic in client.topics().await?.iter().filter(|topic| !(without_internal && topic.internal)) {
-        for partition in &topic.partitions {
+        for (at, partition) in topic.named_partitions() {
             if rules.iter().any(|rule| rule.selects(&topic.name, partition.index)) {
-                let at = TopicPartition::new(topic.name.as_str(), partition.index);
                 offline.extend((partition.leader < 0).then(|| at.clone()));
                 selected.push(at);
             }

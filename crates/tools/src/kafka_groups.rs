@@ -1,13 +1,12 @@
 //! `kafka-groups`: lists groups of all types.
 
+use ottla_client::GroupListing;
+
 use crate::{
-    admin::GroupListing,
-    client::{Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect,
     group_tools::canonical_name,
     java,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 

@@ -4,11 +4,10 @@ use ottla_client::Election;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    client::{Settings, connect},
-    console::Console,
-    exception::{Class, Exception, Exit, Result, failed},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect,
+    exception::failed,
     java,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, unparsable, value},
     partition_file, wait,
 };
 
@@ -104,10 +103,7 @@ fn election(text: &str) -> Result<Election> {
     match text.to_lowercase().as_str() {
         "preferred" => Ok(Election::Preferred),
         "unclean" => Ok(Election::Unclean),
-        _ => {
-            let text = format!("Cannot parse argument '{text}' of option election-type");
-            Err(Exception::of(Class::OptionParser("OptionArgumentConversionException"), text))
-        }
+        _ => Err(unparsable("election-type", text)),
     }
 }
 
@@ -126,8 +122,7 @@ fn report(kind: Election, results: ElectionResults, console: &mut Console) -> Re
         }
     }
     let name = if kind == Election::Preferred { "PREFERRED" } else { "UNCLEAN" };
-    let show =
-        |partitions: Vec<TopicPartition>| java::join(&java::partition_order(partitions, |at| at), ", ");
+    let show = |partitions: Vec<TopicPartition>| java::join(java::partition_order(partitions, |at| at), ", ");
     if !succeeded.is_empty() {
         let partitions = show(succeeded);
         console.line(format_args!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::{Client, text};
 use ottla_codec::{
     messages::describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsResult},
     persisted::json::Json,
@@ -9,12 +10,10 @@ use ottla_codec::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::{
-    admin::text,
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Class, Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, Settings, connect,
+    exception::Class,
     java,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -55,10 +54,9 @@ async fn describe(client: &Client, options: &ParsedOptions, console: &mut Consol
     let cluster = client.cluster().await.map_err(Exception::from_future)?;
     let all: BTreeSet<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
     let missing: Vec<_> = requested.difference(&all).copied().collect();
-    let show = |ids: &mut dyn Iterator<Item = NodeId>| java::join(&ids.collect::<Vec<_>>(), ",");
     if !missing.is_empty() {
-        let missing = show(&mut missing.into_iter());
-        let all = show(&mut all.into_iter());
+        let missing = java::join(missing, ",");
+        let all = java::join(all, ",");
         return Err(Exception::terse(format!(
             "ERROR: The given brokers do not exist from --broker-list: {missing}. Current existent brokers: {all}"
         )));
@@ -72,7 +70,7 @@ async fn describe(client: &Client, options: &ParsedOptions, console: &mut Consol
         described
             .push(object(vec![("broker", Json::Number((*id).into())), ("logDirs", Json::Array(log_dirs))]));
     }
-    let ids = show(&mut brokers.iter().copied());
+    let ids = java::join(brokers, ",");
     console.line(format_args!("Received log directory information from brokers {ids}"));
     console.line(object(vec![("version", Json::Number(1)), ("brokers", Json::Array(described))]));
     Ok(())

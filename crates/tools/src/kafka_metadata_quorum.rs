@@ -3,12 +3,12 @@
 mod change;
 mod describe;
 
+use ottla_client::Client;
+
 use crate::{
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit, Result},
-    java,
-    subcommands::{Command, ParsedCommand, Program, setting, switch},
+    Console, Exception, Exit, Result, Settings, connect, java,
+    options::{BROKERS, CONTROLLERS, flag, value},
+    subcommands::{Command, ParsedCommand, Program},
     wait,
 };
 
@@ -16,41 +16,37 @@ static PROGRAM: Program = Program {
     name: "kafka-metadata-quorum",
     about: "This tool shows the quorum of controllers and changes its members.",
     options: &[
-        setting(
+        value(
             "command-config",
             "FILE",
             "File with settings of the client, such as its credentials. add-controller also reads the settings of the \
              new controller from this file.",
         ),
-        setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
-            .one_of(),
-        setting("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.")
-            .one_of(),
+        BROKERS.one_of(),
+        CONTROLLERS.one_of(),
     ],
     commands: &[
         Command {
             name: "describe",
             help: "Shows the state of the quorum.",
             options: &[
-                switch("status", "Prints a summary."),
-                switch("replication", "Prints a table with the progress of each node."),
-                switch("human-readable", "With --replication: prints relative times, not timestamps."),
+                flag("status", "Prints a summary."),
+                flag("replication", "Prints a table with the progress of each node."),
+                flag("human-readable", "With --replication: prints relative times, not timestamps."),
             ],
         },
         Command {
             name: "add-controller",
             help: "Adds the controller of --command-config to the quorum.",
-            options: &[switch("dry-run", "Only prints what would be done.")],
+            options: &[flag("dry-run", "Only prints what would be done.")],
         },
         Command {
             name: "remove-controller",
             help: "Removes a controller from the quorum.",
             options: &[
-                setting("controller-id", "ID", "Node id of the controller.").short('i').required(),
-                setting("controller-directory-id", "ID", "Id of its metadata directory.")
-                    .short('d')
-                    .required(),
-                switch("dry-run", "Only prints what would be done."),
+                value("controller-id", "ID", "Node id of the controller.").short('i').required(),
+                value("controller-directory-id", "ID", "Id of its metadata directory.").short('d').required(),
+                flag("dry-run", "Only prints what would be done."),
             ],
         },
     ],
@@ -68,10 +64,7 @@ fn execute(command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     }
     let id = command.value("controller-id").map(java::parse_int).transpose()?;
     let properties = Settings::load(file)?;
-    let settings = properties
-        .clone()
-        .with_nodes(command.value("bootstrap-controller"), command.value("bootstrap-server"));
-    let client = connect(&settings)?;
+    let client = connect(&command.settings(file)?)?;
     let dry_run = command.has("dry-run");
     Ok(wait(async {
         match (command.name, id) {

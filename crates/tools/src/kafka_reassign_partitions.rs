@@ -8,10 +8,9 @@ mod requests;
 mod throttles;
 
 use crate::{
-    client::{Settings, connect},
-    console::Console,
-    exception::{Exit, Result, failed},
-    options::{CONFIG, ParsedOptions, Syntax, flag, optional, value},
+    Console, Exit, ParsedOptions, Result, Settings, connect,
+    exception::failed,
+    options::{CONFIG, Syntax, flag, optional, value},
     wait,
 };
 
@@ -92,10 +91,8 @@ fn action(options: &ParsedOptions) -> Result<&'static str, Exit> {
 }
 
 async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<()> {
-    let mut settings = Settings::load(options.value("command-config")?)?;
+    let mut settings = Settings::of(options)?;
     settings.set_default("client.id", "reassign-partitions-tool");
-    let settings =
-        settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?);
     let client = connect(&settings)?;
     match action {
         "generate" => generate::generate(&client, options, console).await,
@@ -113,5 +110,5 @@ const fn plural(count: usize) -> &'static str {
 
 /// Formats all elements and joins them with commas.
 fn commas<T: ToString>(elements: impl IntoIterator<Item = T>) -> String {
-    crate::java::join(&elements.into_iter().collect::<Vec<_>>(), ",")
+    crate::java::join(elements, ",")
 }

@@ -4,12 +4,11 @@ mod change;
 mod describe;
 
 use crate::{
-    console::Console,
-    exception::Exit,
+    Console, Exit, ParsedOptions,
     group_tools::{
         self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -50,29 +49,25 @@ const SHARE: GroupType = GroupType { name: "Share", states: &["Stable", "Dead", 
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let options = SYNTAX.parse(args)?;
-    check(&options)?;
-    group_tools::end(run(&options, console), "share", &options, console)
+    let action = check(&options)?;
+    group_tools::end(run(action, &options, console), "share", &options, console)
 }
 
-fn run(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let client = &group_tools::connect(options)?;
     wait(async {
-        if options.has("list") {
-            Ok(SHARE.list(client, options, console).await?)
-        } else if options.has("describe") {
-            Ok(describe::describe(client, options, console).await?)
-        } else if options.has("delete") {
-            Ok(change::delete(client, options, console).await?)
-        } else if options.has("delete-offsets") {
-            Ok(change::delete_offsets(client, options, console).await?)
-        } else {
-            change::reset_offsets(client, options, console).await
+        match action {
+            "list" => Ok(SHARE.list(client, options, console).await?),
+            "describe" => Ok(describe::describe(client, options, console).await?),
+            "delete" => Ok(change::delete(client, options, console).await?),
+            "delete-offsets" => Ok(change::delete_offsets(client, options, console).await?),
+            _ => change::reset_offsets(client, options, console).await,
         }
     })
 }
 
-/// Validates the combination of options.
-fn check(options: &ParsedOptions) -> Result<(), Exit> {
+/// Validates the combination of options, and returns the action.
+fn check(options: &ParsedOptions) -> Result<&'static str, Exit> {
     check_available(options)?;
     options.require(&["bootstrap-server"])?;
     if options.has("describe") {
@@ -96,9 +91,7 @@ fn check(options: &ParsedOptions) -> Result<(), Exit> {
     }
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("topic", &["list", "describe"])?;
-    let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
-    let text = format!("Command must include exactly one action: {actions}.");
-    options.refuse_if(options.count(&ACTIONS) != 1, &text)
+    options.action(&ACTIONS, "--list, --describe, --delete, --reset-offsets, --delete-offsets.")
 }
 
 /// Returns the end of the error message if the options are invalid for `--delete`.

@@ -5,12 +5,12 @@ mod describe;
 mod offsets;
 
 use crate::{
-    console::Console,
-    exception::{Class, Exit},
+    Console, Exit, ParsedOptions,
+    exception::Class,
     group_tools::{
         self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -75,25 +75,21 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 fn run(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let options = &SYNTAX.parse(args)?;
-    check(options)?;
+    let action = check(options)?;
     let client = &group_tools::connect(options)?;
     wait(async {
-        if options.has("list") {
-            Ok(STREAMS.list(client, options, console).await?)
-        } else if options.has("describe") {
-            Ok(describe::describe(client, options, console).await?)
-        } else if options.has("delete") {
-            Ok(delete::groups(client, options, console).await?)
-        } else if options.has("delete-offsets") {
-            Ok(offsets::delete(client, options, console).await?)
-        } else {
-            offsets::reset(client, options, console).await
+        match action {
+            "list" => Ok(STREAMS.list(client, options, console).await?),
+            "describe" => Ok(describe::describe(client, options, console).await?),
+            "delete" => Ok(delete::groups(client, options, console).await?),
+            "delete-offsets" => Ok(offsets::delete(client, options, console).await?),
+            _ => offsets::reset(client, options, console).await,
         }
     })
 }
 
-/// Validates the combination of options.
-fn check(options: &ParsedOptions) -> Result<(), Exit> {
+/// Validates the combination of options, and returns the action.
+fn check(options: &ParsedOptions) -> Result<&'static str, Exit> {
     check_available(options)?;
     options.require(&["bootstrap-server"])?;
     check_scope(options, "[all-groups], [group]")?;
@@ -111,9 +107,7 @@ fn check(options: &ParsedOptions) -> Result<(), Exit> {
     }
     options.exclude("group", &["all-groups", "list"])?;
     options.exclude("input-topic", &["list", "describe"])?;
-    let actions = "--list, --describe, --delete, --reset-offsets, or --delete-offsets";
-    let text = format!("Command must include exactly one action: {actions}.");
-    options.refuse_if(options.count(&ACTIONS) != 1, &text)
+    options.action(&ACTIONS, "--list, --describe, --delete, --reset-offsets, or --delete-offsets.")
 }
 
 /// Returns an error message if the offset options are invalid for the action.

@@ -3,15 +3,14 @@
 mod change;
 mod describe;
 
+use ottla_client::{Client, Topic};
 use ottla_types::{TopicId, is_internal_topic};
 
 use crate::{
-    admin::{Topic, topic_pattern},
-    client::{Client, Settings, connect},
-    console::{self, Console},
-    exception::{Exception, Exit, Result},
-    hints,
-    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
+    Console, Exception, Exit, ParsedOptions, Result, Settings,
+    admin::topic_pattern,
+    connect, console, hints, java,
+    options::{CONFIG, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -73,9 +72,9 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
         return Err(SYNTAX.usage("Create, delete, describe, or change a topic."));
     }
     let options = SYNTAX.parse(args)?;
-    check(&options, console)?;
+    let action = check(&options, console)?;
     let client = connect(&Settings::of(&options)?)?;
-    wait(run(&client, &options, console)).map_err(|exception| {
+    wait(run(action, &client, &options, console)).map_err(|exception| {
         console.line(format_args!("Error while executing topic command : {exception}"));
         console.flush();
         console::error(&exception.trace());
@@ -83,27 +82,21 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-async fn run(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
-    if options.has("create") {
-        change::create(client, options, console).await
-    } else if options.has("alter") {
-        change::alter(client, options).await
-    } else if options.has("delete") {
-        change::delete(client, options).await
-    } else if options.has("list") {
-        let names: Vec<String> =
-            selected(client, options).await?.into_iter().map(|topic| topic.name).collect();
-        console.line(names.join("\n"));
-        Ok(())
-    } else {
-        describe::describe(client, options, console).await
+async fn run(action: &str, client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
+    match action {
+        "create" => change::create(client, options, console).await,
+        "alter" => change::alter(client, options).await,
+        "delete" => change::delete(client, options).await,
+        "describe" => describe::describe(client, options, console).await,
+        _ => selected(client, options)
+            .await
+            .map(|topics| console.line(java::join(topics.iter().map(|it| &it.name), "\n"))),
     }
 }
 
-/// Validates the combination of options.
-fn check(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
-    let text = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
-    options.refuse_if(options.count(&ACTIONS) != 1, text)?;
+/// Validates the combination of options, and returns the action.
+fn check(options: &ParsedOptions, console: &mut Console) -> Result<&'static str, Exit> {
+    let action = options.action(&ACTIONS, "--list, --describe, --create, --alter or --delete")?;
     if options.has("delete-config") {
         console::error(
             "delete-config option is no longer supported and deprecated since version 4.0. The config will be \
@@ -136,7 +129,7 @@ fn check(options: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
         }
         options.require(&["partitions"])?;
     }
-    check_pairs(options)
+    check_pairs(options).map(|()| action)
 }
 
 /// Rejects options that cannot be used with the action or with each other.

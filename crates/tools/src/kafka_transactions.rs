@@ -2,52 +2,50 @@
 
 mod hanging;
 
-use ottla_client::transaction_partitions;
+use ottla_client::{AbortTransactionSpec, Client, TransactionFilter, transaction_partitions};
 use ottla_codec::messages::describe_producers_response::ProducerState;
 use ottla_types::{Clock, SystemClock, TopicPartition};
 
 use crate::{
-    KAFKA_VERSION,
-    admin::{AbortTransactionSpec, TransactionFilter, show_abort},
-    client::{Client, Settings, connect},
-    console::Console,
-    exception::{Exception, Exit},
-    java,
-    subcommands::{Arg, Command, ParsedCommand, Program, setting, switch},
-    table, wait,
+    Console, Exception, Exit, KAFKA_VERSION,
+    admin::show_abort,
+    connect, java,
+    options::{BROKERS, CONFIG, Opt, flag, value},
+    subcommands::{Command, ParsedCommand, Program},
+    table::Table,
+    wait,
 };
 
-const TOPIC: Arg = setting("topic", "NAME", "The topic.");
-const PARTITION: Arg = setting("partition", "N", "The partition.");
+const TOPIC: Opt = value("topic", "NAME", "The topic.");
+const PARTITION: Opt = value("partition", "N", "The partition.");
 
 static PROGRAM: Program = Program {
     name: "kafka-transactions.sh",
     about: "This tool shows the transactions of a cluster, and finds and aborts those that hang.",
     options: &[
-        switch("version", "Prints the version of Kafka whose tool this is.").short('v'),
-        setting("command-config", "FILE", "File with settings of the client, such as its credentials."),
-        setting("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.")
-            .required(),
+        flag("version", "Prints the version of Kafka whose tool this is.").short('v'),
+        CONFIG,
+        BROKERS.required(),
     ],
     commands: &[
         Command {
             name: "list",
             help: "Lists transactional ids.",
             options: &[
-                setting("duration-filter", "MS", "Only transactions running longer than this."),
-                setting("transactional-id-pattern", "REGEX", "Only ids that match this regular expression."),
+                value("duration-filter", "MS", "Only transactions running longer than this."),
+                value("transactional-id-pattern", "REGEX", "Only ids that match this regular expression."),
             ],
         },
         Command {
             name: "describe",
             help: "Shows the state of a transactional id.",
-            options: &[setting("transactional-id", "ID", "The transactional id.").required()],
+            options: &[value("transactional-id", "ID", "The transactional id.").required()],
         },
         Command {
             name: "describe-producers",
             help: "Shows the producers of a partition.",
             options: &[
-                setting(
+                value(
                     "broker-id",
                     "ID",
                     "Queries this broker instead of the leader. It must have a replica.",
@@ -62,30 +60,30 @@ static PROGRAM: Program = Program {
             options: &[
                 TOPIC.required(),
                 PARTITION.required(),
-                setting("start-offset", "OFFSET", "Offset of the transaction's first record."),
-                setting("producer-id", "ID", "For brokers before Kafka 3.0: the producer id."),
-                setting("producer-epoch", "N", "With --producer-id: the producer's epoch."),
-                setting("coordinator-epoch", "N", "With --producer-id: the coordinator's epoch."),
+                value("start-offset", "OFFSET", "Offset of the transaction's first record."),
+                value("producer-id", "ID", "For brokers before Kafka 3.0: the producer id."),
+                value("producer-epoch", "N", "With --producer-id: the producer's epoch."),
+                value("coordinator-epoch", "N", "With --producer-id: the coordinator's epoch."),
             ],
         },
         Command {
             name: "find-hanging",
             help: "Finds transactions that no coordinator will end.",
             options: &[
-                setting("broker-id", "ID", "Only partitions with a replica on this broker."),
-                setting(
+                value("broker-id", "ID", "Only partitions with a replica on this broker."),
+                value(
                     "max-transaction-timeout",
                     "MINUTES",
                     "Only transactions running longer than this. Default: 15.",
                 ),
-                setting("topic", "NAME", "Only partitions of this topic."),
-                setting("partition", "N", "With --topic: only this partition."),
+                value("topic", "NAME", "Only partitions of this topic."),
+                value("partition", "N", "With --topic: only this partition."),
             ],
         },
         Command {
             name: "forceTerminateTransaction",
             help: "Ends the open transaction of a transactional id.",
-            options: &[setting("transactionalId", "ID", "The transactional id.").required()],
+            options: &[value("transactionalId", "ID", "The transactional id.").required()],
         },
     ],
 };
@@ -97,9 +95,10 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
         return Ok(());
     }
     let command = PROGRAM.parse(args).map_err(|stop| stop.exit(0))?;
-    let settings = Settings::load(command.value("command-config"))
+    let settings = command
+        .settings(command.value("command-config"))
         .map_err(|exception| refused("Failed to load admin client properties", exception))?;
-    let client = connect(&settings.with_servers(command.value("bootstrap-server").unwrap_or_default()))?;
+    let client = connect(&settings)?;
     wait(run(&client, &command, console))
 }
 
@@ -140,6 +139,10 @@ fn now() -> i64 {
     SystemClock::new().wall().0
 }
 
+fn or_none(number: Option<i64>) -> String {
+    number.map_or_else(|| "None".to_owned(), |number| number.to_string())
+}
+
 async fn list(client: &Client, command: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let filter = TransactionFilter {
         duration: number(command, "duration-filter")?,
@@ -148,51 +151,31 @@ async fn list(client: &Client, command: &ParsedCommand, console: &mut Console) -
     };
     let listings = client.transactions(&filter).await;
     let listings = listings.map_err(|exception| refused("Failed to list transactions", exception))?;
-    let mut rows =
-        vec![["TransactionalId", "Coordinator", "ProducerId", "TransactionState"].map(str::to_owned)];
-    rows.extend(listings.into_iter().map(|(coordinator, listing)| {
-        let id = listing.transactional_id.to_string();
-        let state = listing.transaction_state.to_string();
-        [id, coordinator.to_string(), listing.producer_id.0.to_string(), state]
-    }));
-    table::print_with_tabs(&rows, console);
+    let mut table = Table::new(listings);
+    table.fitted_column("TransactionalId", |(_, it)| it.transactional_id.to_string());
+    table.fitted_column("Coordinator", |(coordinator, _)| coordinator.to_string());
+    table.fitted_column("ProducerId", |(_, it)| it.producer_id.0.to_string());
+    table.fitted_column("TransactionState", |(_, it)| it.transaction_state.to_string());
+    table.print_with_tabs(console);
     Ok(())
 }
 
 async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<(), Exit> {
     let text = format!("Failed to describe transaction state of transactional-id `{id}`");
     let (coordinator, state) = client.transaction(id).await.map_err(|exception| refused(&text, exception))?;
-    let start = state.transaction_start_time_ms;
-    let (start, duration) = if start < 0 {
-        ("None".into(), "None".into())
-    } else {
-        (start.to_string(), (now() - start).to_string())
-    };
-    let partitions = transaction_partitions(&state).collect();
-    let partitions = java::partition_order(partitions, |at| at);
-    let headings = [
-        "CoordinatorId",
-        "TransactionalId",
-        "ProducerId",
-        "ProducerEpoch",
-        "TransactionState",
-        "TransactionTimeoutMs",
-        "CurrentTransactionStartTimeMs",
-        "TransactionDurationMs",
-        "TopicPartitions",
-    ];
-    let row = [
-        coordinator.to_string(),
-        id.to_owned(),
-        state.producer_id.0.to_string(),
-        state.producer_epoch.to_string(),
-        state.transaction_state.to_string(),
-        state.transaction_timeout_ms.to_string(),
-        start,
-        duration,
-        java::join(&partitions, ","),
-    ];
-    table::print_with_tabs(&[headings.map(str::to_owned), row], console);
+    let start = Some(state.transaction_start_time_ms).filter(|start| *start >= 0);
+    let partitions = java::partition_order(transaction_partitions(&state).collect(), |at| at);
+    let mut table = Table::new([state]);
+    table.fitted_column("CoordinatorId", |_| coordinator.to_string());
+    table.fitted_column("TransactionalId", |_| id.to_owned());
+    table.fitted_column("ProducerId", |it| it.producer_id.0.to_string());
+    table.fitted_column("ProducerEpoch", |it| it.producer_epoch.to_string());
+    table.fitted_column("TransactionState", |it| it.transaction_state.to_string());
+    table.fitted_column("TransactionTimeoutMs", |it| it.transaction_timeout_ms.to_string());
+    table.fitted_column("CurrentTransactionStartTimeMs", |_| or_none(start));
+    table.fitted_column("TransactionDurationMs", |_| or_none(start.map(|start| now() - start)));
+    table.fitted_column("TopicPartitions", |_| java::join(&partitions, ","));
+    table.print_with_tabs(console);
     Ok(())
 }
 
@@ -203,27 +186,15 @@ async fn producers(client: &Client, command: &ParsedCommand, console: &mut Conso
         let target = broker.map_or_else(|| "leader".to_owned(), |id| format!("broker {id}"));
         refused(&format!("Failed to describe producers for partition {at} on {target}"), exception)
     })?;
-    let headings = [
-        "ProducerId",
-        "ProducerEpoch",
-        "LatestCoordinatorEpoch",
-        "LastSequence",
-        "LastTimestamp",
-        "CurrentTransactionStartOffset",
-    ];
-    let mut rows = vec![headings.map(str::to_owned)];
-    rows.extend(states.into_iter().flat_map(|(_, producers)| producers).map(|producer| {
-        let start = producer.current_txn_start_offset;
-        [
-            producer.producer_id.0.to_string(),
-            producer.producer_epoch.to_string(),
-            producer.coordinator_epoch.max(-1).to_string(),
-            producer.last_sequence.to_string(),
-            producer.last_timestamp.to_string(),
-            if start < 0 { "None".to_owned() } else { start.to_string() },
-        ]
-    }));
-    table::print_with_tabs(&rows, console);
+    let start = |it: &ProducerState| Some(it.current_txn_start_offset).filter(|start| *start >= 0);
+    let mut table = Table::new(states.into_iter().flat_map(|(_, producers)| producers));
+    table.fitted_column("ProducerId", |it| it.producer_id.0.to_string());
+    table.fitted_column("ProducerEpoch", |it| it.producer_epoch.to_string());
+    table.fitted_column("LatestCoordinatorEpoch", |it| it.coordinator_epoch.max(-1).to_string());
+    table.fitted_column("LastSequence", |it| it.last_sequence.to_string());
+    table.fitted_column("LastTimestamp", |it| it.last_timestamp.to_string());
+    table.fitted_column("CurrentTransactionStartOffset", |it| or_none(start(it)));
+    table.print_with_tabs(console);
     Ok(())
 }
 

@@ -9,7 +9,7 @@
 //! 2. Describe the options in a `Syntax`. `SYNTAX.parse(args)?` applies the rules of joptsimple, the library
 //!    of most of Kafka's tools. It also handles `--help` and `--version`. A tool with subcommands has a
 //!    `Program` instead.
-//! 3. Read `--command-config` with `Settings::load`. Send requests with `Client::call`. Requests that several
+//! 3. Read `--command-config` with `Settings::of`. Send requests with `Client::send`. Requests that several
 //!    tools need are functions of `Client` in the crate `client`.
 //! 4. Return a Java exception where Kafka's tool throws one (`Exception`). If `main` returns it, the tool
 //!    ends like a Java program with an uncaught exception. Many tools catch exceptions and print them in
@@ -72,9 +72,11 @@ use std::{
 use futures::{FutureExt as _, future::LocalBoxFuture};
 use ottla_config::JvmProperties;
 
+use client::{Settings, connect};
 pub use console::{Console, print};
-use exception::Exit;
+use exception::{Exception, Exit, Result};
 pub use kafka_features::{parse_feature, parse_release};
+use options::ParsedOptions;
 
 /// The Kafka version that these tools mimic. `--version` prints it.
 const KAFKA_VERSION: &str = "4.4.0";

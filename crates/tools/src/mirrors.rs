@@ -31,10 +31,7 @@ use ottla_mirror_manager::requests::{self, MAX_PARTITIONS, explain};
 use ottla_mirror_state::{MirrorChange, Patterns};
 use ottla_types::NodeId;
 
-use crate::{
-    commands::escaped,
-    console::{self, Console},
-};
+use crate::{Console, commands::escaped, console};
 pub(crate) use comparison::{PrintedRefusal, parse_kind};
 
 /// Interval between polls while a change is in progress.

@@ -5,15 +5,11 @@
 //! - Arguments that belong to no option are ignored. After `--`, all arguments are ignored.
 //! - Names cannot be abbreviated.
 
-use std::{fmt::Write as _, str::FromStr};
+use std::str::FromStr;
 
 use ottla_security_core::Principal;
 
-use crate::{
-    KAFKA_VERSION,
-    exception::{Class, Exception, Exit, Result},
-    hints,
-};
+use crate::{Exception, Exit, KAFKA_VERSION, Result, exception::Class, hints, subcommands::Requirement};
 
 /// All options of a tool, except `--help` and `--version`, which every tool has.
 #[derive(Debug)]
@@ -25,39 +21,47 @@ pub(crate) struct Syntax {
 }
 
 /// An option.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Opt {
-    name: &'static str,
-    value: ValueKind,
-    help: &'static str,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ValueKind {
-    None,
-    Required(&'static str),
-    Optional(&'static str),
+    /// The name, without dashes.
+    pub name: &'static str,
+    /// The placeholder for the value in the help. `None` for an option without a value.
+    pub value: Option<&'static str>,
+    /// True if the value may be left out.
+    pub is_value_optional: bool,
+    /// The description in the help.
+    pub help: &'static str,
+    /// A one-letter alias, which only tools with [subcommands](crate::subcommands) have.
+    pub short: Option<char>,
+    /// Only the parser of subcommands checks this.
+    pub requirement: Requirement,
 }
 
 /// Returns an option without a value.
 pub(crate) const fn flag(name: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: ValueKind::None, help }
+    Opt { name, value: None, is_value_optional: false, help, short: None, requirement: Requirement::Optional }
 }
 
 /// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn value(name: &'static str, value: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: ValueKind::Required(value), help }
+    Opt { value: Some(value), ..flag(name, help) }
 }
 
 /// Returns an option whose value is optional. The next argument is taken as its value only if it does not
 /// begin with a dash.
 pub(crate) const fn optional(name: &'static str, value: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: ValueKind::Optional(value), help }
+    Opt { value: Some(value), is_value_optional: true, ..flag(name, help) }
 }
 
 /// The `--bootstrap-server` option, for tools that require it.
 pub(crate) const SERVERS: Opt =
     value("bootstrap-server", "HOST:PORT", "REQUIRED: brokers to connect to first, separated by commas.");
+/// The `--bootstrap-server` option, for tools that can also connect to controllers.
+pub(crate) const BROKERS: Opt =
+    value("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas.");
+/// The alternative to [`BROKERS`].
+pub(crate) const CONTROLLERS: Opt =
+    value("bootstrap-controller", "HOST:PORT", "Controllers to connect to first, separated by commas.");
 /// The `--command-config` option, which names a file with client settings.
 pub(crate) const CONFIG: Opt =
     value("command-config", "FILE", "File with settings of the client, such as its credentials.");
@@ -90,10 +94,7 @@ impl Syntax {
 
     /// Same as [`parse`](Self::parse), for tools that print their usage after an invalid argument.
     pub(crate) fn parse_or_usage(&'static self, args: &[String]) -> Result<ParsedOptions, Exit> {
-        self.parse(args).map_err(|exit| match exit {
-            Exit::Uncaught(error) => self.usage(error),
-            printed => printed,
-        })
+        self.parse(args).map_err(|exit| exit.catch(|error| self.usage(error)))
     }
 
     fn parse_options(&'static self, args: &[String]) -> Result<ParsedOptions> {
@@ -117,10 +118,10 @@ impl Syntax {
                 return Err(unrecognized(arg, name));
             };
             let value = match option.value {
-                ValueKind::None => None,
+                None => None,
                 _ if attached.is_some() => attached,
-                ValueKind::Required(_) => Some(args.next().ok_or_else(|| lacks_value(name))?.clone()),
-                ValueKind::Optional(_) => args.next_if(|next| !looks_like_an_option(next)).cloned(),
+                _ if option.is_value_optional => args.next_if(|next| !looks_like_an_option(next)).cloned(),
+                _ => Some(args.next().ok_or_else(|| lacks_value(name))?.clone()),
             };
             entries.push((option.name, value));
         }
@@ -138,26 +139,32 @@ impl Syntax {
 
     /// Returns the table of options.
     fn help(&self) -> String {
-        let mut rows: Vec<(String, &str)> =
-            vec![("Option".into(), "Description"), ("------".into(), "-----------")];
-        for Opt { name, value, help } in self.options.iter().chain([&HELP, &VERSION]) {
-            rows.push(match value {
-                ValueKind::None => (format!("--{name}"), help),
-                ValueKind::Required(value) => (format!("--{name} <{value}>"), help),
-                ValueKind::Optional(value) => (format!("--{name} [{value}]"), help),
-            });
-        }
-        let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0) + 2;
-        let mut text = String::new();
-        for (option, help) in rows {
-            let _ = writeln!(text, "{option:width$}{help}");
-        }
-        text
+        let headings = [("Option".to_owned(), "Description"), ("------".to_owned(), "-----------")];
+        let rows = self.options.iter().chain([&HELP, &VERSION]).map(
+            |Opt { name, value, is_value_optional, help, .. }| match value {
+                None => (format!("--{name}"), *help),
+                Some(value) if *is_value_optional => (format!("--{name} [{value}]"), *help),
+                Some(value) => (format!("--{name} <{value}>"), *help),
+            },
+        );
+        help_table("", &Vec::from_iter(headings.into_iter().chain(rows)))
     }
+}
+
+/// Formats names and their descriptions in two columns.
+pub(crate) fn help_table(indent: &str, rows: &[(String, &str)]) -> String {
+    let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0) + 2;
+    Vec::from_iter(rows.iter().map(|(name, help)| format!("{indent}{name:width$}{help}\n"))).concat()
 }
 
 fn looks_like_an_option(arg: &str) -> bool {
     arg.starts_with('-') && arg != "-" && arg != "--"
+}
+
+/// Returns the error for a value that an option cannot have.
+pub(crate) fn unparsable(name: &str, value: &str) -> Exception {
+    let text = format!("Cannot parse argument '{value}' of option {name}");
+    Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
 }
 
 fn lacks_value(name: &str) -> Exception {
@@ -222,10 +229,7 @@ impl ParsedOptions {
     /// The option has several values, or its value is not a number of this type.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let Some(text) = self.value(name)? else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| {
-            let text = format!("Cannot parse argument '{text}' of option {name}");
-            Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
-        })
+        text.parse().map(Some).map_err(|_| unparsable(name, text))
     }
 
     /// Returns the values of an option as principals, such as `User:ann`.
@@ -251,6 +255,13 @@ impl ParsedOptions {
     /// Returns how many of these options were given.
     pub(crate) fn count(&self, names: &[&str]) -> usize {
         names.iter().filter(|name| self.has(name)).count()
+    }
+
+    /// Returns the option among `actions` that was given. Unless there is exactly one, it fails with the
+    /// usage, and with `choices` in the message.
+    pub(crate) fn action(&self, actions: &[&'static str], choices: &str) -> Result<&'static str, Exit> {
+        let given = actions.iter().copied().find(|name| self.has(name) && self.count(actions) == 1);
+        given.ok_or_else(|| self.usage(format_args!("Command must include exactly one action: {choices}")))
     }
 
     /// Fails with the message and the usage if `is_wrong` is true.

@@ -7,7 +7,8 @@ use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 use serde_json::{Map, Value};
 
 use crate::{
-    exception::{Class, Exception, Result, failed},
+    Exception, Result,
+    exception::{Class, failed},
     java,
 };
 
@@ -65,7 +66,7 @@ fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>> {
     if duplicates.is_empty() {
         return Ok(offsets);
     }
-    let duplicates = java::join(&java::partition_order(duplicates, |at| at), ",");
+    let duplicates = java::join(java::partition_order(duplicates, |at| at), ",");
     Err(failed(format!("Offset json file contains duplicate topic partitions: {duplicates}")))
 }
 
@@ -90,7 +91,7 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
     if duplicates.is_empty() {
         return Ok(sorted);
     }
-    let duplicates = java::join(&java::partition_order(duplicates, |at| at), ", ");
+    let duplicates = java::join(java::partition_order(duplicates, |at| at), ", ");
     Err(operation_error(format!("Replica election data contains duplicate partitions: [{duplicates}]")))
 }
 

@@ -5,11 +5,12 @@
 //! - A long name can be abbreviated, as long as it stays unique.
 //! - Options of the tool come before the subcommand, all others after it.
 
-use std::fmt::Write as _;
-
 use ottla_types::SharedSort as _;
 
-use crate::{exception::Exit, hints};
+use crate::{
+    Exit, Settings, hints, java,
+    options::{Opt, flag, help_table},
+};
 
 /// A tool with subcommands.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(crate) struct Program {
     /// Sentence that says what the tool does.
     pub about: &'static str,
     /// Options before the subcommand.
-    pub options: &'static [Arg],
+    pub options: &'static [Opt],
     /// The subcommands.
     pub commands: &'static [Command],
 }
@@ -32,23 +33,12 @@ pub(crate) struct Command {
     /// Sentence that says what the subcommand does.
     pub help: &'static str,
     /// Options after the subcommand.
-    pub options: &'static [Arg],
-}
-
-/// An option.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Arg {
-    name: &'static str,
-    short: Option<char>,
-    /// Name of the value in the help. `None` for an option without a value.
-    value: Option<&'static str>,
-    requirement: Requirement,
-    help: &'static str,
+    pub options: &'static [Opt],
 }
 
 /// Whether an option is required, optional, or part of a mutually exclusive group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Requirement {
+pub(crate) enum Requirement {
     Optional,
     Required,
     /// Exactly one of the options with this rule must be given.
@@ -57,17 +47,7 @@ enum Requirement {
     Exclusive,
 }
 
-/// Returns an option without a value.
-pub(crate) const fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: None, requirement: Requirement::Optional, help }
-}
-
-/// Returns an option that requires a value. `value` is the placeholder shown in the help.
-pub(crate) const fn setting(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: Some(value), requirement: Requirement::Optional, help }
-}
-
-impl Arg {
+impl Opt {
     /// Adds a one-letter alias.
     pub(crate) const fn short(self, short: char) -> Self {
         Self { short: Some(short), ..self }
@@ -94,7 +74,7 @@ impl Arg {
     }
 }
 
-const HELP: Arg = switch("help", "Prints this text.").short('h');
+const HELP: Opt = flag("help", "Prints this text.").short('h');
 
 /// The subcommand and options parsed from one command line.
 #[derive(Debug)]
@@ -119,6 +99,12 @@ impl ParsedCommand {
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
         let found = self.entries.iter().filter(|(found, _)| *found == name);
         found.filter_map(|(_, value)| value.as_deref()).collect()
+    }
+
+    /// Reads the settings in `file`, with the nodes of `--bootstrap-server` or `--bootstrap-controller`.
+    pub(crate) fn settings(&self, file: Option<&str>) -> crate::Result<Settings> {
+        Ok(Settings::load(file)?
+            .with_nodes(self.value("bootstrap-controller"), self.value("bootstrap-server")))
     }
 }
 
@@ -157,8 +143,7 @@ impl Program {
         let Some(name) = parser.options()? else { return Err(parser.usage_error("too few arguments")) };
         let Some(command) = self.commands.iter().find(|command| command.name == name) else {
             hints::suggest_argument("", name, self.commands.iter().map(|command| command.name));
-            let names: Vec<_> = self.commands.iter().map(|command| format!("'{}'", command.name)).collect();
-            let choices = names.join(", ");
+            let choices = java::join(self.commands.iter().map(|it| format!("'{}'", it.name)), ", ");
             return Err(parser.usage_error(format_args!("invalid choice: '{name}' (choose from {choices})")));
         };
         parser.command = Some(command);
@@ -170,52 +155,35 @@ impl Program {
     }
 
     fn usage(&self, command: Option<&Command>) -> String {
-        let mut text = format!("usage: {}", self.name);
-        let options = command.map_or(self.options, |command| {
-            let _ = write!(text, " {}", command.name);
-            command.options
-        });
-        text += " [-h]";
-        let (either, others): (Vec<_>, Vec<_>) =
-            options.iter().partition(|option| option.requirement == Requirement::OneOf);
-        for option in others {
-            let usage = usage_of(option);
-            let _ = if option.requirement == Requirement::Required {
-                write!(text, " {usage}")
-            } else {
-                write!(text, " [{usage}]")
-            };
+        let mut words = vec!["usage:".to_owned(), self.name.to_owned()];
+        words.extend(command.map(|command| command.name.to_owned()));
+        words.push("[-h]".to_owned());
+        let mut either = Vec::new();
+        for option in command.map_or(self.options, |command| command.options) {
+            match option.requirement {
+                Requirement::OneOf => either.push(usage_of(option)),
+                Requirement::Required => words.push(usage_of(option)),
+                _ => words.push(format!("[{}]", usage_of(option))),
+            }
         }
-        if !either.is_empty() {
-            let _ = write!(text, " ({})", either.into_iter().map(usage_of).collect::<Vec<_>>().join(" | "));
-        }
+        words.extend((!either.is_empty()).then(|| format!("({})", either.join(" | "))));
         if command.is_none() {
-            let names: Vec<_> = self.commands.iter().map(|command| command.name).collect();
-            let _ = write!(text, " {{{}}} ...", names.join(","));
+            words.push(format!("{{{}}} ...", java::join(self.commands.iter().map(|it| it.name), ",")));
         }
-        text + "\n"
+        words.join(" ") + "\n"
     }
 
     fn help(&self, command: Option<&Command>) -> String {
-        let mut text = self.usage(command);
-        let _ = writeln!(text, "\n{}", command.map_or(self.about, |command| command.help));
-        let mut rows: Vec<(String, &str)> = Vec::new();
-        if command.is_none() {
-            rows.extend(self.commands.iter().map(|command| (command.name.to_owned(), command.help)));
-        }
-        for option in command.map_or(self.options, |command| command.options).iter().chain([&HELP]) {
-            rows.push((usage_of(option), option.help));
-        }
-        let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0) + 2;
-        text.push('\n');
-        for (name, help) in rows {
-            let _ = writeln!(text, "  {name:width$}{help}");
-        }
-        text
+        let (about, commands, options) =
+            command.map_or((self.about, self.commands, self.options), |it| (it.help, &[][..], it.options));
+        let commands = commands.iter().map(|command| (command.name.to_owned(), command.help));
+        let options = options.iter().chain([&HELP]).map(|option| (usage_of(option), option.help));
+        let table = help_table("  ", &Vec::from_iter(commands.chain(options)));
+        format!("{}\n{about}\n\n{table}", self.usage(command))
     }
 }
 
-fn usage_of(option: &Arg) -> String {
+fn usage_of(option: &Opt) -> String {
     option.value.map_or_else(|| format!("--{}", option.name), |value| format!("--{} {value}", option.name))
 }
 
@@ -242,7 +210,7 @@ impl<'a> Parser<'a> {
     /// Reads options up to the next argument that is not an option, and returns that argument.
     fn options(&mut self) -> Result<Option<&'a str>, ParseExit> {
         let options = self.command.map_or(self.program.options, |command| command.options);
-        let mut given: Vec<&Arg> = Vec::new();
+        let mut given: Vec<&Opt> = Vec::new();
         let mut next = None;
         while let Some(arg) = self.next() {
             if !is_option(arg) {
@@ -258,7 +226,7 @@ impl<'a> Parser<'a> {
                 return Err(ParseExit::Help(self.program.help(self.command)));
             }
             let exclusive =
-                |other: &&&Arg| other.name != option.name && other.requirement == option.requirement;
+                |other: &&&Opt| other.name != option.name && other.requirement == option.requirement;
             if matches!(option.requirement, Requirement::OneOf | Requirement::Exclusive)
                 && let Some(other) = given.iter().find(exclusive)
             {
@@ -281,9 +249,8 @@ impl<'a> Parser<'a> {
 
     /// Finds the option for a short name, a long name, or a unique prefix of a long name. `arg` is the whole
     /// argument, for error messages.
-    fn resolve(&self, options: &'static [Arg], name: &str, arg: &str) -> Result<&'static Arg, ParseExit> {
-        static HELP_ARG: Arg = HELP;
-        let all = || options.iter().chain([&HELP_ARG]);
+    fn resolve(&self, options: &'static [Opt], name: &str, arg: &str) -> Result<&'static Opt, ParseExit> {
+        let all = || options.iter().chain([&HELP]);
         let Some(long) = name.strip_prefix("--") else {
             let short =
                 all().find(|option| option.short.is_some_and(|short| name[1..] == *short.to_string()));
@@ -292,7 +259,7 @@ impl<'a> Parser<'a> {
         if let Some(option) = all().find(|option| option.name == long) {
             return Ok(option);
         }
-        let candidates: Vec<&Arg> = all().filter(|option| option.name.starts_with(long)).collect();
+        let candidates: Vec<&Opt> = all().filter(|option| option.name.starts_with(long)).collect();
         match candidates[..] {
             [] => {
                 hints::suggest_argument("--", long, all().map(|option| option.name));
@@ -310,7 +277,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Returns the option's value: `attached`, which followed an equals sign, or else the next argument.
-    fn value(&mut self, option: &Arg, attached: Option<String>) -> Result<Option<String>, ParseExit> {
+    fn value(&mut self, option: &Opt, attached: Option<String>) -> Result<Option<String>, ParseExit> {
         let names = option.names();
         match (option.value, attached) {
             (None, None) => Ok(None),
@@ -326,8 +293,8 @@ impl<'a> Parser<'a> {
     }
 
     /// Checks that no required option is missing.
-    fn check_required(&self, options: &[Arg], given: &[&Arg]) -> Result<(), ParseExit> {
-        let has = |option: &&Arg| given.iter().any(|one| one.name == option.name);
+    fn check_required(&self, options: &[Opt], given: &[&Opt]) -> Result<(), ParseExit> {
+        let has = |option: &&Opt| given.iter().any(|one| one.name == option.name);
         if let Some(missing) =
             options.iter().find(|option| option.requirement == Requirement::Required && !has(option))
         {
@@ -353,19 +320,20 @@ fn is_option(arg: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::options::value;
 
     static PROGRAM: Program = Program {
         name: "kafka-test",
         about: "Tests.",
-        options: &[setting("command-config", "FILE", "Settings.")],
+        options: &[value("command-config", "FILE", "Settings.")],
         commands: &[Command {
             name: "show",
             help: "Shows.",
             options: &[
-                setting("bootstrap-server", "HOST:PORT", "Brokers.").short('b').one_of(),
-                setting("bootstrap-controller", "HOST:PORT", "Controllers.").short('C').one_of(),
-                setting("id", "ID", "An id.").short('i').required(),
-                switch("dry-run", "Changes nothing."),
+                value("bootstrap-server", "HOST:PORT", "Brokers.").short('b').one_of(),
+                value("bootstrap-controller", "HOST:PORT", "Controllers.").short('C').one_of(),
+                value("id", "ID", "An id.").short('i').required(),
+                flag("dry-run", "Changes nothing."),
             ],
         }],
     };

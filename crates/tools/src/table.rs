@@ -1,6 +1,6 @@
 //! Tables with the column widths of Kafka's tools.
 
-use crate::console::Console;
+use crate::Console;
 
 /// A table with one line for each value in `rows`.
 #[derive(Clone, Debug)]
@@ -35,6 +35,11 @@ impl<T> Table<T> {
         add_column(&mut self.cells, heading, width, self.rows.iter().map(text).collect());
     }
 
+    /// Adds a column that is as wide as its longest text, including the heading.
+    pub(crate) fn fitted_column(&mut self, heading: &str, text: impl Fn(&T) -> String) {
+        self.column(heading, Width::AtLeast(heading.len()), text);
+    }
+
     /// Returns the headings and the rows, without line ends.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.cells.iter().map(|line| line.join(" ")).collect()
@@ -50,6 +55,11 @@ impl<T> Table<T> {
         console.line("");
         self.print(console);
     }
+
+    /// Prints the table with a tab after each column.
+    pub(crate) fn print_with_tabs(&self, console: &mut Console) {
+        self.cells.iter().for_each(|line| console.line(line.join("\t") + "\t"));
+    }
 }
 
 fn add_column(cells: &mut [Vec<String>], heading: &str, width: Width, texts: Vec<String>) {
@@ -60,16 +70,6 @@ fn add_column(cells: &mut [Vec<String>], heading: &str, width: Width, texts: Vec
     };
     for (line, text) in cells.iter_mut().zip(std::iter::once(heading.to_owned()).chain(texts)) {
         line.push(format!("{text:<width$}"));
-    }
-}
-
-/// Prints rows with a tab after each column. Columns are as wide as their longest text.
-pub(crate) fn print_with_tabs<const N: usize>(rows: &[[String; N]], console: &mut Console) {
-    let widths: [usize; N] =
-        std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
-    for row in rows {
-        let cells: String = row.iter().zip(widths).map(|(text, width)| format!("{text:<width$}\t")).collect();
-        console.line(cells);
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Broker {
     pub dirs: Vec<Dir>,
     /// The replication throttle rates that are set dynamically for this broker.
     pub rates: ThrottleRates,
+    /// `log.segment.delete.delay.ms`, for which a Kafka broker keeps the files of a replica that has left.
+    pub delete_delay_ms: i64,
 }
 
 /// A log directory.
@@ -57,12 +59,6 @@ impl ThrottleRates {
         "follower.replication.throttled.rate",
         "replica.alter.log.dirs.io.max.bytes.per.second",
     ];
-
-    /// True if the balancer has set this rate.
-    #[must_use]
-    pub fn is_own(rate: u64) -> bool {
-        crate::throttle::is_own_rate(rate)
-    }
 }
 
 /// A topic's lists of throttled replicas, in the order of [`ThrottledReplicas::KEYS`]. A list that is not set
@@ -74,12 +70,6 @@ impl ThrottledReplicas {
     /// The configs that list the throttled leader replicas and follower replicas.
     pub const KEYS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-
-    /// True if the value of one of these configs contains entries that the balancer has added.
-    #[must_use]
-    pub fn is_own(list: &str) -> bool {
-        crate::throttle::is_own_list(list)
-    }
 }
 
 /// A topic.
@@ -161,7 +151,9 @@ impl Cluster {
         for (_, partition) in self.partitions() {
             for replica in &partition.replicas {
                 let load = loads.entry(replica.broker).or_insert_with(|| idle(replica.broker));
-                load.add(replica.bytes, partition.traffic);
+                // A stopped broker reports no sizes, so those of the leaders take their place.
+                let bytes = if self.is_running(replica.broker) { replica.bytes } else { partition.bytes };
+                load.add(bytes, partition.traffic);
                 load.leaders += usize::from(replica.broker == partition.leader);
             }
         }

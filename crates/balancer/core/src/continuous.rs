@@ -27,7 +27,7 @@ use std::{
     mem::discriminant,
 };
 
-use ottla_types::{Millis, NodeId, TopicId};
+use ottla_types::{ErrorCode, Millis, NodeId, TopicId};
 
 use crate::{Actions, Cluster, Goals, MoveLimits, Mover, Plan, PlanEnd, Problem, Progress, Reason, plan};
 pub use outages::{OutageKind, OutageStarts, Outages};
@@ -37,10 +37,11 @@ pub use outages::{OutageKind, OutageStarts, Outages};
 const PINNED_MS: i64 = 24 * 3_600_000;
 /// Number of intervals in which no plan is made after an operator has cancelled a move.
 const INTERVALS_AFTER_CANCEL: i64 = 60;
-/// Time in which no plan is made after moves that relieve a full disk, in milliseconds. The disk looks as
-/// full as before until the files of the moved replicas are deleted, which Kafka's brokers delay by a minute
-/// by default.
+/// Minimum time in which no plan is made after moves that relieve a full disk, in milliseconds. The disk
+/// looks as full as before until the files of the moved replicas are deleted.
 const AFTER_RELIEF_MS: i64 = 75_000;
+/// Time that a broker gets for that deletion after its [delay](crate::Broker::delete_delay_ms).
+const DELETION_MS: i64 = 15_000;
 
 /// The settings `ottla.balance.*`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,8 +112,8 @@ pub struct ContinuousBalancer {
 
 impl ContinuousBalancer {
     /// Records that a request of the last step has failed. See [`Mover::on_request_failed`].
-    pub fn on_request_failed(&mut self) {
-        self.mover.on_request_failed();
+    pub fn on_request_failed(&mut self, code: ErrorCode) {
+        self.mover.on_request_failed(code);
     }
 
     /// Processes a new cluster snapshot, and returns the requests to send.
@@ -157,7 +158,8 @@ impl ContinuousBalancer {
         // Urgent moves, such as those for lost replicas, start even while the mover pauses.
         let can_progress = progress.pause.is_none() || self.mover.has_urgent_waiting(cluster, &goals);
         let is_busy = begun.is_some() || (progress.end.is_none() && can_progress);
-        let problems = self.problems.clone();
+        let mut problems = self.problems.clone();
+        problems.extend(progress.stuck.clone().map(Problem::NoReplacement));
         let nearly_full = self.nearly_full.clone();
         let Goals { leaving: lost_brokers, failed_dirs, .. } = goals;
         StepReport {
@@ -218,7 +220,9 @@ impl ContinuousBalancer {
         let copies = plan.moves.iter().filter(|one| one.copies_data());
         self.last_moved.extend(copies.map(|one| ((one.topic_id, one.index), now)));
         let relieves_disk = plan.moves.iter().any(|one| one.reason == Reason::Disk);
-        self.delay_after_plan_ms = Some(if relieves_disk { AFTER_RELIEF_MS } else { 0 });
+        let delays = cluster.brokers.iter().map(|broker| broker.delete_delay_ms.saturating_add(DELETION_MS));
+        self.delay_after_plan_ms =
+            Some(if relieves_disk { delays.fold(AFTER_RELIEF_MS, i64::max) } else { 0 });
         self.mover.begin(plan.moves.clone());
         Some(plan)
     }
@@ -239,7 +243,7 @@ impl ContinuousBalancer {
         let broker_states: Vec<_> = broker_states.collect();
         if broker_states != self.broker_states {
             self.broker_states = broker_states;
-            self.mover.mark_outdated();
+            self.mover.on_brokers_changed();
             self.postpone_plan_until(settled);
         }
     }

@@ -3,42 +3,24 @@
 //! A failure that may be transient pauses the moves. Once the [`Goals`] declare it permanent, the affected
 //! replicas are *lost*, and the moves that replace them are never paused (ADR 0064).
 
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
 use ottla_types::{NodeId, TopicPartition};
 
 use crate::{Broker, Cluster, Goals, Partition, Replica};
 
 /// The reason why only [urgent](crate::Move::is_urgent) moves start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Pause {
     /// A broker with replicas is down.
+    #[error("broker {0} is down or unreachable. Bring it back, or drain it with: ottla cluster drain {0}")]
     BrokerDown(NodeId),
     /// The replica of a partition on this broker is not in sync.
+    #[error("the replica of {0} on broker {1} is not in sync")]
     NotInSync(TopicPartition, NodeId),
     /// Another tool is moving this partition.
+    #[error("another tool is moving {0}")]
     OtherMove(TopicPartition),
-    /// The move of this partition waits for a lost replica, which no broker can replace.
-    NoReplacement(TopicPartition),
-}
-
-impl fmt::Display for Pause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BrokerDown(id) => write!(
-                f,
-                "broker {id} is down or unreachable. Bring it back, or drain it with: ottla cluster \
-                 drain {id}"
-            ),
-            Self::NotInSync(name, id) => write!(f, "the replica of {name} on broker {id} is not in sync"),
-            Self::OtherMove(name) => write!(f, "another tool is moving {name}"),
-            Self::NoReplacement(name) => write!(
-                f,
-                "the move of {name} waits for a lost replica. Add a broker with free space to its rack, or \
-                 use ottla cluster set-replication-factor"
-            ),
-        }
-    }
 }
 
 impl Broker {
@@ -88,20 +70,14 @@ impl Cluster {
         replica.in_sync && self.broker(replica.broker).is_some_and(has_log)
     }
 
-    /// True if all new replicas of a reassignment have caught up, and it only waits for an unhealthy old
-    /// replica that is part of its target.
-    pub(crate) fn waits_for_old_replica(&self, partition: &Partition) -> bool {
-        let failing = || partition.replicas.iter().filter(|it| !self.is_healthy(it)).map(|it| it.broker);
-        partition.is_reassigning()
-            && failing().all(|id| !partition.adding.contains(&id))
-            && failing().any(|id| !partition.removing.contains(&id))
-    }
-
-    /// True if a reassignment cannot complete, because it [waits for an old
-    /// replica](Self::waits_for_old_replica) or a broker of its target is down.
+    /// True if a reassignment cannot complete, because a broker of its target is down, or because all new
+    /// replicas have caught up and it only waits for an unhealthy old replica that is part of its target.
     pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
-        self.waits_for_old_replica(partition)
-            || (partition.is_reassigning() && partition.target().any(|id| !self.is_running(id)))
+        let failing = || partition.replicas.iter().filter(|it| !self.is_healthy(it)).map(|it| it.broker);
+        let waits_for_old_replica = failing().all(|id| !partition.adding.contains(&id))
+            && failing().any(|id| !partition.removing.contains(&id));
+        partition.is_reassigning()
+            && (waits_for_old_replica || partition.target().any(|id| !self.is_running(id)))
     }
 
     /// Returns the failure, if any, that pauses all moves except urgent ones.

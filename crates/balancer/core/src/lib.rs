@@ -25,4 +25,5 @@ pub use mover::{MoveLimits, Mover, PlanEnd, Progress};
 pub use plan::{FactorChange, Goals, Load, Move, Plan, Problem, Reason, with_program};
 pub use planner::plan;
 pub use racks::{FewerRacks, RackLoss};
+pub use throttle::{is_own_list, is_own_rate};
 pub use traffic::Traffic;

@@ -12,7 +12,8 @@
 //!
 //! While the cluster is unhealthy, the mover *pauses* (see [`Pause`]) and starts only *urgent* moves. A move
 //! is urgent if it lowers the replication factor or replaces a *lost* replica, which is one whose broker or
-//! log directory the [`Goals`] declare permanently failed.
+//! log directory the [`Goals`] declare permanently failed. If no broker can replace a lost replica, its
+//! reassignment never ends. The mover then sets that move aside as *stuck*, so that it delays no other.
 //!
 //! All durable state is in the cluster itself: a new mover recognizes the running moves by the balancer's
 //! entries in the topics' lists of throttled replicas. The mover's process can therefore exit at any time.
@@ -25,7 +26,7 @@ mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ottla_types::{Millis, NodeId, TopicPartition};
+use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition};
 
 use crate::{Actions, Cluster, Goals, Move, Partition, Pause, Plan, Reason, planner::plan_lost};
 use running::{MoveStatus, RunningMove};
@@ -68,6 +69,9 @@ pub struct Progress {
     pub bytes_left: u64,
     /// The reason why the waiting moves do not start, unless they are urgent.
     pub pause: Option<Pause>,
+    /// A partition whose move has made all possible copies, and waits for a lost replica that no broker can
+    /// replace. Such moves count neither as running nor as left.
+    pub stuck: Option<TopicPartition>,
     /// Set if no move is left, and the throttles are gone.
     pub end: Option<PlanEnd>,
 }
@@ -77,9 +81,11 @@ pub struct Progress {
 pub struct Mover {
     waiting: VecDeque<Move>,
     running: BTreeMap<TopicPartition, RunningMove>,
+    /// See [`Progress::stuck`]. Each step checks whether they can continue.
+    stuck: BTreeMap<TopicPartition, RunningMove>,
     /// The throttle rate that this mover has last set for each broker; `None` for no limit.
     rates: BTreeMap<NodeId, Option<u64>>,
-    /// Partitions whose move this plan tried to start in a step in which a request failed.
+    /// Partitions whose move was part of a request that the controller has refused.
     refused: BTreeSet<TopicPartition>,
     end: PlanEnd,
     finished: usize,
@@ -89,7 +95,6 @@ impl Mover {
     /// Replaces the waiting moves with those of a new plan.
     pub fn begin(&mut self, moves: Vec<Move>) {
         self.waiting = moves.into();
-        self.refused.clear();
         self.end = PlanEnd::Done;
     }
 
@@ -106,7 +111,8 @@ impl Mover {
             return None;
         }
         let mut plan = plan_lost(cluster, goals);
-        plan.moves.retain(|one| !self.running.contains_key(&one.name()));
+        plan.moves
+            .retain(|one| !self.running.contains_key(&one.name()) && !one.is_refused(cluster, &self.refused));
         if !plan.moves.is_empty() {
             self.begin(plan.moves.clone());
         }
@@ -116,19 +122,6 @@ impl Mover {
     /// True if an urgent move has not started yet.
     pub(crate) fn has_urgent_waiting(&self, cluster: &Cluster, goals: &Goals) -> bool {
         self.waiting.iter().any(|one| one.is_urgent(cluster, goals))
-    }
-
-    /// True if moves remain, but all of them have finished copying and only wait for unhealthy replicas.
-    #[must_use]
-    pub fn is_parked(&self, cluster: &Cluster) -> bool {
-        let is_parked = |run: &RunningMove| {
-            let has_planned_target = |now: &&Partition| now.target().eq(run.planned.to.iter().copied());
-            run.planned
-                .find_partition(cluster)
-                .filter(has_planned_target)
-                .is_some_and(|partition| cluster.waits_for_old_replica(partition))
-        };
-        self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
     }
 
     /// True if moves remain, but none can complete until a broker or a replica recovers.
@@ -159,8 +152,14 @@ impl Mover {
         self.end == PlanEnd::Outdated
     }
 
+    /// Drops the waiting moves, and lets later plans try the refused ones again.
+    pub(crate) fn on_brokers_changed(&mut self) {
+        self.refused.clear();
+        self.mark_outdated();
+    }
+
     /// Drops the waiting moves, and lets the running ones continue.
-    pub fn mark_outdated(&mut self) {
+    fn mark_outdated(&mut self) {
         if !self.waiting.is_empty() {
             self.drop_waiting(PlanEnd::Outdated);
         }
@@ -185,12 +184,12 @@ impl Mover {
 
     /// Reports that a request of the last step has failed, and puts the moves that this step started back
     /// into the queue. If the request has taken effect nevertheless, the next step adopts them.
-    pub fn on_request_failed(&mut self) {
+    pub fn on_request_failed(&mut self, code: ErrorCode) {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
         for (name, run) in new.into_iter().rev() {
             if self.end == PlanEnd::Done {
-                self.refused.insert(name);
+                self.refused.extend((code == ErrorCode::INVALID_REPLICA_ASSIGNMENT).then_some(name));
                 self.waiting.push_front(run.planned);
             }
         }
@@ -205,12 +204,14 @@ impl Mover {
         now: Millis,
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
+        for (name, run) in std::mem::take(&mut self.stuck) {
+            // A change of the replication factor may have superseded the move.
+            self.running.entry(name).or_insert(run);
+        }
         let foreign_move = self.adopt_running(cluster, goals, now);
-        let (has_invisible_move, stuck) = self.check_running(cluster, goals, now, &mut actions);
-        let pause = cluster
-            .pause_reason(goals)
-            .or(foreign_move.map(Pause::OtherMove))
-            .or(stuck.map(Pause::NoReplacement));
+        self.waiting.retain(|one| !one.is_refused(cluster, &self.refused));
+        let has_invisible_move = self.check_running(cluster, goals, now, &mut actions);
+        let pause = cluster.pause_reason(goals).or(foreign_move.map(Pause::OtherMove));
         // No further move starts while the snapshot lacks a running move, which another tool may have
         // cancelled.
         if !has_invisible_move {
@@ -226,6 +227,7 @@ impl Mover {
             moves_left,
             bytes_left: left.chain(self.waiting.iter().map(|one| one.bytes)).fold(0, u64::saturating_add),
             pause,
+            stuck: self.stuck.keys().next().cloned(),
             end: (moves_left == 0 && actions.config_changes.is_empty()).then_some(self.end),
         };
         (actions, progress)
@@ -259,52 +261,36 @@ impl Mover {
         foreign_move
     }
 
-    /// Checks the running moves, and removes those that have ended. Returns two values:
-    ///
-    /// - Whether the snapshot lacks one of the moves, because it is stale or another tool has changed the
-    ///   move.
-    /// - A partition whose move waits for a lost replica that no broker can replace, if there is one.
+    /// Checks the running moves, and removes those that have ended or are stuck. Returns true if the snapshot
+    /// lacks one of the moves, because it is stale or another tool has changed the move.
     fn check_running(
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
         now: Millis,
         actions: &mut Actions,
-    ) -> (bool, Option<TopicPartition>) {
+    ) -> bool {
         let is_stopping = self.end == PlanEnd::Stopped;
-        let mut end = PlanEnd::Done;
         let mut has_invisible_move = false;
-        let mut stuck = None;
-        self.running.retain(|name, run| {
+        for (name, mut run) in std::mem::take(&mut self.running) {
             let status = run.check(cluster, goals, is_stopping, now, actions);
+            has_invisible_move |= status == MoveStatus::NotVisible;
             match status {
-                MoveStatus::Runs | MoveStatus::Ended(PlanEnd::Done) => {}
-                MoveStatus::Stuck => stuck = Some(name.clone()),
-                MoveStatus::NotVisible => has_invisible_move = true,
-                MoveStatus::Ended(other) => end = end.max(other),
+                MoveStatus::Runs | MoveStatus::NotVisible => drop(self.running.insert(name, run)),
+                MoveStatus::Stuck => drop(self.stuck.insert(name, run)),
+                MoveStatus::Ended(PlanEnd::Done) => self.finished += 1,
+                MoveStatus::Ended(end) => self.drop_waiting(end),
             }
-            self.finished += usize::from(status == MoveStatus::Ended(PlanEnd::Done));
-            !matches!(status, MoveStatus::Ended(_))
-        });
-        if end != PlanEnd::Done {
-            self.drop_waiting(end);
         }
-        (has_invisible_move, stuck)
+        has_invisible_move
     }
 
     /// Sorts the urgent moves to the front, beginning with the partitions that have the fewest healthy
     /// replicas.
     fn put_urgent_first(&mut self, cluster: &Cluster, goals: &Goals) {
         self.waiting.make_contiguous().sort_by_cached_key(|planned| match planned.find_partition(cluster) {
-            Some(partition) if planned.is_urgent(cluster, goals) => {
-                // A snapshot does not show whether a dead broker is cordoned or unregistered. If it is, the
-                // controller rejects every move that keeps this broker. Such moves go last, so that they do
-                // not take all slots.
-                let is_refused = self.refused.contains(&planned.name())
-                    && planned.to.iter().any(|id| !cluster.is_running(*id));
-                (is_refused, cluster.healthy_replicas(partition))
-            }
-            _ => (true, usize::MAX),
+            Some(partition) if planned.is_urgent(cluster, goals) => cluster.healthy_replicas(partition),
+            _ => usize::MAX,
         });
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-use ottla_types::{NodeId, TopicId};
+use ottla_types::{NodeId, TopicId, TopicPartition};
 
 use crate::FewerRacks;
 
@@ -124,9 +124,14 @@ pub enum Reason {
 }
 
 /// A goal that cannot be reached. Its text gives the reason and the remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// Replicas cannot leave, because the remaining brokers are fewer than the replication factor.
+    #[error(
+        "{}. The replication factor is {factor}, but only {brokers} of the brokers can take replicas. Add a \
+         broker, or lower the factor with ottla cluster set-replication-factor.",
+        stuck(*partitions, topic)
+    )]
     TooFewBrokers {
         /// Number of such partitions.
         partitions: usize,
@@ -138,6 +143,10 @@ pub enum Problem {
         brokers: usize,
     },
     /// The wanted replication factor is above the number of brokers.
+    #[error(
+        "Each partition would need {factor} brokers, but only {brokers} of the brokers can take replicas. \
+         Add brokers, or choose a lower factor."
+    )]
     FactorTooHigh {
         /// The wanted replication factor.
         factor: usize,
@@ -145,6 +154,10 @@ pub enum Problem {
         brokers: usize,
     },
     /// Replicas cannot leave, because no eligible log directory has enough free space below its limit.
+    #[error(
+        "{}. No log directory has space below the disk limit. Add disks or brokers, or raise {DISK_LIMIT}.",
+        stuck(*partitions, topic)
+    )]
     NoRoom {
         /// Number of such partitions.
         partitions: usize,
@@ -152,15 +165,32 @@ pub enum Problem {
         topic: Arc<str>,
     },
     /// Replicas cannot leave, because their partitions have no leader to copy from.
+    #[error(
+        "{}. There is no leader to copy from. Start a broker that has an in-sync replica, or delete the topic.",
+        stuck(*partitions, topic)
+    )]
     Offline {
         /// Number of such partitions.
         partitions: usize,
         /// Topic of one of them.
         topic: Arc<str>,
     },
+    /// The reassignment of this partition cannot complete. See [`Progress::stuck`](crate::Progress::stuck).
+    #[error(
+        "The move of {0} has made all possible copies, but waits for a lost replica. Add a broker with free \
+         space to its rack, or use ottla cluster set-replication-factor."
+    )]
+    NoReplacement(TopicPartition),
     /// Replicas stay, because moving them would reduce rack diversity. See [`Goals::keeps_racks`].
+    #[error("Some moves would reduce rack diversity. {0} Add a broker with free space to the missing rack.")]
     Racks(FewerRacks),
     /// A replication factor is below `min.insync.replicas`.
+    #[error(
+        "Topic {} has min.insync.replicas={minimum}, which a replication factor of {} cannot meet. Lower \
+         that setting first, with kafka-configs.",
+        factor.topic,
+        factor.replicas
+    )]
     BelowMinimum {
         /// The wanted factor.
         factor: FactorChange,
@@ -168,6 +198,10 @@ pub enum Problem {
         minimum: usize,
     },
     /// A disk stays above its limit.
+    #[error(
+        "Log directory {path} of broker {broker} stays above the disk limit. Add disks or brokers, shorten \
+         the retention, or raise {DISK_LIMIT}."
+    )]
     DiskAboveLimit {
         /// The disk's broker.
         broker: NodeId,
@@ -226,53 +260,10 @@ pub fn with_program(message: impl fmt::Display, program: &str) -> String {
 /// different ones.
 const DISK_LIMIT: &str = "--disk-limit (for automatic moves: ottla.balance.disk.limit.percent)";
 
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let stuck = |partitions: usize, topic: &str| match partitions {
-            1 => format!("A partition of topic {topic} cannot move"),
-            _ => format!("{partitions} partitions cannot move, for example in topic {topic}"),
-        };
-        match self {
-            Self::TooFewBrokers { partitions, topic, factor, brokers } => write!(
-                f,
-                "{}. The replication factor is {factor}, but only {brokers} of the brokers can take \
-                 replicas. Add a broker, or lower the factor with ottla cluster set-replication-factor.",
-                stuck(*partitions, topic)
-            ),
-            Self::FactorTooHigh { factor, brokers } => write!(
-                f,
-                "Each partition would need {factor} brokers, but only {brokers} of the brokers can take \
-                 replicas. Add brokers, or choose a lower factor."
-            ),
-            Self::NoRoom { partitions, topic } => write!(
-                f,
-                "{}. No log directory has space below the disk limit. Add disks or brokers, or raise \
-                 {DISK_LIMIT}.",
-                stuck(*partitions, topic)
-            ),
-            Self::Offline { partitions, topic } => write!(
-                f,
-                "{}. There is no leader to copy from. Start a broker that has an in-sync replica, or \
-                 delete the topic.",
-                stuck(*partitions, topic)
-            ),
-            Self::Racks(racks) => {
-                write!(
-                    f,
-                    "Some moves would reduce rack diversity. {racks} Add a broker with free space to the \
-                     missing rack."
-                )
-            }
-            Self::BelowMinimum { factor: FactorChange { topic, replicas }, minimum } => write!(
-                f,
-                "Topic {topic} has min.insync.replicas={minimum}, which a replication factor of {replicas} cannot \
-                 meet. Lower that setting first, with kafka-configs."
-            ),
-            Self::DiskAboveLimit { broker, path } => write!(
-                f,
-                "Log directory {path} of broker {broker} stays above the disk limit. Add disks or brokers, \
-                 shorten the retention, or raise {DISK_LIMIT}."
-            ),
-        }
+/// Describes the partitions that cannot move.
+fn stuck(partitions: usize, topic: &str) -> String {
+    match partitions {
+        1 => format!("A partition of topic {topic} cannot move"),
+        _ => format!("{partitions} partitions cannot move, for example in topic {topic}"),
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn with_mark(rate: u64) -> u64 {
 }
 
 /// True if the balancer has set this rate.
-pub(crate) fn is_own_rate(rate: u64) -> bool {
+pub fn is_own_rate(rate: u64) -> bool {
     rate % 1000 == RATE_MARK
 }
 
@@ -31,7 +31,7 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// True if the balancer has entries in this list.
-pub(crate) fn is_own_list(list: &str) -> bool {
+pub fn is_own_list(list: &str) -> bool {
     items(list).any(|item| item == LIST_MARK)
 }
 

@@ -13,7 +13,7 @@ use ottla_config::{BalanceConfig, BrokerConfig, Overrides};
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_service::{Task, Thread, run_while};
-use ottla_types::{Clock, NodeId};
+use ottla_types::{Clock, ErrorCode, NodeId};
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
@@ -109,7 +109,7 @@ async fn run(context: BalancerContext) {
                     run_while(&*context.has_session, Box::pin(running.run_once(&context, &policy))).await;
                 // If the session ended in the middle of the step, its requests may or may not have been sent.
                 pause.unwrap_or_else(|| {
-                    running.balancer.on_request_failed();
+                    running.balancer.on_request_failed(ErrorCode::REQUEST_TIMED_OUT);
                     Some(Duration::ZERO)
                 })
             }
@@ -146,7 +146,7 @@ impl BalancerContext {
     fn has_leftover_throttle(&self) -> bool {
         let image = self.image.get();
         let mut lists = image.configs.iter().filter_map(|(_, values)| values.get(ThrottledReplicas::KEYS[1]));
-        lists.any(|list| ThrottledReplicas::is_own(list))
+        lists.any(|list| ottla_balancer_core::is_own_list(list))
     }
 
     /// Returns the settings of the balancer's client, if this broker must run the balancer.
@@ -233,7 +233,7 @@ impl ActiveBalancer {
         context.counts.moves.add(self.counted.saturating_sub(counted) as u64);
         let sent = send_actions(&self.client, &report.actions)
             .await
-            .inspect_err(|_| self.balancer.on_request_failed());
+            .inspect_err(|error| self.balancer.on_request_failed(error.code()));
         if let Some(starts) = &report.outages {
             self.logger.on_outage_write(context.store_outages(&defaults, starts).await);
         }

@@ -24,19 +24,15 @@ impl MetricsSource for BalancerCounts {
         if self.enabled.get() == 0 {
             return;
         }
-        writer
-            .gauge("ottla_balancer_active", "1 on the broker that runs the balancer")
-            .value(self.active.get());
-        writer.gauge("ottla_balancer_moves_left", "Running and waiting moves").value(self.moves_left.get());
-        writer
-            .gauge("ottla_balancer_bytes_left", "Bytes that these moves must still copy")
-            .value(self.bytes_left.get());
+        let stuck = "1 while moves are paused, requests fail, or a goal cannot be reached";
+        for (name, help, gauge) in [
+            ("ottla_balancer_active", "1 on the broker that runs the balancer", &self.active),
+            ("ottla_balancer_moves_left", "Running and waiting moves", &self.moves_left),
+            ("ottla_balancer_bytes_left", "Bytes that these moves must still copy", &self.bytes_left),
+            ("ottla_balancer_stuck", stuck, &self.stuck),
+        ] {
+            writer.gauge(name, help).value(gauge.get());
+        }
         writer.counter("ottla_balancer_moves_total", "Moves that have finished").value(self.moves.get());
-        writer
-            .gauge(
-                "ottla_balancer_stuck",
-                "1 while moves are paused, requests fail, or a goal cannot be reached",
-            )
-            .value(self.stuck.get());
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_balancer_core::{Quorum, Voter};
-use ottla_client::{CallError as _, Client, Error};
+use ottla_client::{Client, Error};
 use ottla_types::SharedSort as _;
 use tokio::time::sleep;
 

@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use ottla_balancer_core::{
-    Broker, Cluster, Goals, MoveLimits, Mover, Pause, Plan, PlanEnd, Progress, Reason, Traffic, plan,
+    Broker, Cluster, Goals, MoveLimits, Mover, Plan, PlanEnd, Problem, Progress, Reason, Traffic, plan,
 };
-use ottla_client::{CallError as _, Client, ConfigScope, Error, Resource};
+use ottla_client::{Client, ConfigScope, Error, Resource};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
 use crate::{
@@ -199,7 +199,9 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         }
         let (actions, progress) =
             self.mover.step(&cluster, &self.goals, self.limits, self.watcher.clock.ticks());
-        send_actions(self.watcher.client, &actions).await.inspect_err(|_| self.mover.on_request_failed())?;
+        send_actions(self.watcher.client, &actions)
+            .await
+            .inspect_err(|error| self.mover.on_request_failed(error.code()))?;
         Ok((cluster, progress))
     }
 
@@ -251,10 +253,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             Some(PlanEnd::Done) if is_reached && self.follow_ups_left == 0 => return done,
             // The goal is reached, and the remaining moves only wait for unhealthy replicas. They belong to
             // another command or to the continuous balancer, so this run need not wait for them.
-            None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
-            None if self.goals.factor.is_some() && is_reached && self.mover.is_blocked(cluster) => {
-                return done;
-            }
+            None if has_one_goal && is_reached && self.mover.is_blocked(cluster) => return done,
             None if self.mover.ignores_pause(cluster, &self.goals) => self.operator.pause(None),
             _ => self.operator.pause(progress.pause.as_ref().map(ToString::to_string)),
         }
@@ -265,12 +264,6 @@ impl<'a, O: Operator> PlanRun<'a, O> {
             // A new plan is only made once the running moves have ended, but they may wait for a broker that
             // is down. The replacement of permanently failed replicas must not wait for that.
             self.mover.replace_lost(cluster, &self.goals);
-        }
-        if let Some(pause @ Pause::NoReplacement(_)) = &progress.pause
-            && self.mover.is_parked(cluster)
-        {
-            self.error = Some(RunError::Impossible(format!("all possible copies are made, but {pause}")));
-            self.mover.stop();
         }
         Ok(None)
     }
@@ -305,6 +298,11 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         }
         if next.moves.is_empty() && is_reached(cluster, &self.goals) {
             return Ok(Some(RunOutcome::Done(progress.finished)));
+        }
+        if let Some(name) = progress.stuck.clone()
+            && next.moves.is_empty()
+        {
+            return impossible(Problem::NoReplacement(name).to_string());
         }
         // Only a plan that was carried out completely uses up a follow-up.
         self.follow_ups_left =

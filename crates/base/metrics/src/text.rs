@@ -1,6 +1,9 @@
 //! Prometheus's text format, version 0.0.4.
 
-use std::fmt::{Display, Write as _};
+use std::{
+    borrow::Borrow,
+    fmt::{Display, Write as _},
+};
 
 /// Size in bytes at which a chunk of the page is sent.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -57,6 +60,16 @@ impl Family<'_> {
     /// Adds the sample without labels.
     pub fn value(&mut self, value: impl Display) {
         self.sample(&Labels::default(), value);
+    }
+
+    /// Adds the samples with these labels and values.
+    pub fn samples(&mut self, samples: impl IntoIterator<Item = (impl Borrow<Labels>, impl Display)>) {
+        samples.into_iter().for_each(|(labels, value)| self.sample(labels.borrow(), value));
+    }
+
+    /// Adds samples that differ in one label. Each item is the label's value and the sample's.
+    pub fn by(&mut self, label: &str, samples: impl IntoIterator<Item = (impl Display, impl Display)>) {
+        self.samples(samples.into_iter().map(|(key, value)| (Labels::default().with(label, key), value)));
     }
 
     /// Adds a sample.

@@ -111,13 +111,7 @@ impl<C: Core> Leader<C> {
             self.unconfirmed.front().is_none_or(|first| first.position == position + 1),
             "only the next record confirms a read"
         );
-        let responses = decision.responses.into_iter();
-        self.waiting.extend(responses.map(|(to, response)| PendingResponse {
-            position,
-            deadline,
-            to,
-            response,
-        }));
+        self.waiting.extend(pending(decision.responses, position, deadline));
     }
 
     /// Holds responses back until the next record is committed, or until `deadline`. This prevents stale
@@ -127,14 +121,7 @@ impl<C: Core> Leader<C> {
         responses: Vec<(RequestToken, C::Response)>,
         deadline: Millis,
     ) {
-        let position = self.accepted + 1;
-        let responses = responses.into_iter();
-        self.unconfirmed.extend(responses.map(|(to, response)| PendingResponse {
-            position,
-            deadline,
-            to,
-            response,
-        }));
+        self.unconfirmed.extend(pending(responses, self.accepted + 1, deadline));
     }
 
     /// True if responses are waiting for a record that the log has not accepted yet.
@@ -168,6 +155,14 @@ impl<C: Core> Leader<C> {
     pub(crate) fn overdue_at(&self) -> Option<Millis> {
         self.waiting.front().into_iter().chain(self.unconfirmed.front()).map(|first| first.deadline).min()
     }
+}
+
+fn pending<A>(
+    responses: Vec<(RequestToken, A)>,
+    position: u64,
+    deadline: Millis,
+) -> impl Iterator<Item = PendingResponse<A>> {
+    responses.into_iter().map(move |(to, response)| PendingResponse { position, deadline, to, response })
 }
 
 fn pop_if<A>(

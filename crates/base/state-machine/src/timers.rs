@@ -1,56 +1,42 @@
-//! Timers as data: a heap with one deadline per key.
+//! Timers as data: an ordered map with one deadline per key.
 
 use std::{
-    cmp::Reverse,
-    collections::{BinaryHeap, HashMap},
+    collections::{BTreeMap, HashMap},
     hash::Hash,
 };
 
 use ottla_types::Millis;
 
-/// One deadline per key.
-///
-/// Moved and cancelled deadlines stay in the heap until they reach its top, or until they fill three quarters
-/// of it. So every operation takes logarithmic time.
+/// One deadline per key. Every operation takes logarithmic time.
 #[derive(Clone, Debug)]
 pub struct TimerQueue<K> {
-    heap: BinaryHeap<Reverse<(Millis, u64)>>,
+    /// The keys by their deadlines. A serial number keeps equal deadlines in their original order.
+    by_deadline: BTreeMap<(Millis, u64), K>,
     by_key: HashMap<K, (Millis, u64)>,
-    by_id: HashMap<u64, K>,
     next_id: u64,
 }
 
 impl<K> Default for TimerQueue<K> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), by_key: HashMap::new(), by_id: HashMap::new(), next_id: 0 }
+        Self { by_deadline: BTreeMap::new(), by_key: HashMap::new(), next_id: 0 }
     }
 }
 
 impl<K: Hash + Eq + Clone> TimerQueue<K> {
     /// Sets or moves the deadline of `key`.
     pub fn set(&mut self, key: K, at: Millis) {
-        self.cancel(&key);
-        let id = self.next_id;
         self.next_id += 1;
-        self.heap.push(Reverse((at, id)));
-        self.by_key.insert(key.clone(), (at, id));
-        self.by_id.insert(id, key);
-        debug_assert_eq!(self.by_id.len(), self.by_key.len(), "each key has one live timer");
-        if self.heap.len() > 64 && self.heap.len() > 4 * self.by_key.len() {
-            let live = &self.by_id;
-            self.heap.retain(|Reverse((_, id))| live.contains_key(id));
+        if let Some(old) = self.by_key.insert(key.clone(), (at, self.next_id)) {
+            self.by_deadline.remove(&old);
         }
+        self.by_deadline.insert((at, self.next_id), key);
+        debug_assert_eq!(self.by_deadline.len(), self.by_key.len(), "each key has one timer");
     }
 
     /// Removes the deadline of `key`.
     pub fn cancel(&mut self, key: &K) {
-        if let Some((_, id)) = self.by_key.remove(key) {
-            self.by_id.remove(&id);
-        }
-        while let Some(Reverse((_, id))) = self.heap.peek()
-            && !self.by_id.contains_key(id)
-        {
-            self.heap.pop();
+        if let Some(old) = self.by_key.remove(key) {
+            self.by_deadline.remove(&old);
         }
     }
 
@@ -61,17 +47,13 @@ impl<K: Hash + Eq + Clone> TimerQueue<K> {
 
     /// Returns the earliest deadline.
     pub fn deadline(&self) -> Option<Millis> {
-        self.heap.peek().map(|Reverse((at, _))| *at)
+        self.by_deadline.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Removes and returns the earliest key whose deadline has come.
     pub fn pop_due(&mut self, now: Millis) -> Option<K> {
-        let Reverse((at, id)) = *self.heap.peek()?;
-        if at > now {
-            return None;
-        }
-        let key = self.by_id.get(&id).cloned().expect("the top of the heap is a live timer");
-        self.cancel(&key);
+        let key = self.by_deadline.first_entry().filter(|first| first.key().0 <= now)?.remove();
+        self.by_key.remove(&key);
         Some(key)
     }
 }
@@ -102,6 +84,6 @@ mod tests {
             timers.set("session", Millis(i));
             timers.set("other", Millis(0));
         }
-        assert!(timers.heap.len() <= 128);
+        assert_eq!(timers.by_deadline.len(), 2);
     }
 }

@@ -9,6 +9,7 @@ mod error;
 mod first_few;
 mod ids;
 mod internal_topics;
+mod java_double;
 mod mirror_state;
 mod shared_sort;
 mod tls;
@@ -26,6 +27,7 @@ pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
     fixed_topic_configs, is_internal_topic, is_protected_topic,
 };
+pub use java_double::java_double;
 pub use mirror_state::{FinishedCutover, MirrorState};
 pub use shared_sort::{CollectTree, SharedSort};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};

@@ -20,21 +20,6 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, violations: &mut Vec
     cordoned(config, layers, violations);
     limits(config, layers, violations);
     groups::check(layers, violations);
-    for key in
-        ["request.timeout.ms", "socket.connection.setup.timeout.ms", "socket.connection.setup.timeout.max.ms"]
-    {
-        if layers.number(key) < 1 {
-            violations.push(RuleViolation::new(
-                key,
-                "Each request to another node would time out",
-                "write 1 or more",
-            ));
-        }
-    }
-    if config.broker_heartbeat_interval_ms < 0 {
-        let problem = "The broker would send heartbeats without a pause";
-        violations.push(RuleViolation::new("broker.heartbeat.interval.ms", problem, "write 1 or more"));
-    }
     violations.extend(unsupported::violations(layers));
 }
 
@@ -56,9 +41,6 @@ fn not_empty(layers: &Layers, violations: &mut Vec<RuleViolation>) {
             "[consumer, classic, share, streams]",
             "remove it to use the default (classic,consumer,streams)",
         ),
-        ("group.consumer.assignors", "any non-empty value", "remove it to use the default (uniform,range)"),
-        ("group.share.assignors", "any non-empty value", "remove it to use the default (simple)"),
-        ("group.streams.assignors", "any non-empty value", "remove it to use the default (sticky)"),
     ];
     for (key, valid, remedy) in values {
         if layers.explicit_text(key).is_some() && layers.list(key).is_empty() {

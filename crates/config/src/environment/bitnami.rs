@@ -16,13 +16,13 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::{
-    CFG, endpoints, entries, error, non_blank, refuse,
+    CFG, endpoints, entries, non_blank, refuse,
     tables::{BITNAMI, CERTIFICATES},
+    use_one_replica, value_of,
 };
 use crate::{
     credentials::PasswordCredentials,
-    error::ConfigErrors,
-    flat_source::FlatSource,
+    error::{ConfigError, ConfigErrors},
     jaas::JAAS,
     mechanism::SaslMechanism,
     origin::Origin,
@@ -58,15 +58,17 @@ impl Bitnami {
         environment: &[(String, String)],
         files: ReadFile,
     ) -> Result<Option<Self>, ConfigErrors> {
-        let is_own = |name: &str| {
-            name.starts_with(CFG) || name == "ALLOW_PLAINTEXT_LISTENER" || is_bitnami_variable(name)
+        let get = |name: &str| value_of(environment, name);
+        // Applications also use aliases such as `KAFKA_CLIENT_PASSWORD`. They identify Bitnami's image only
+        // together with ZooKeeper, which the images of their time needed.
+        let is_alias = |name: &str| BITNAMI.iter().any(|names| names[1..].contains(&name));
+        let is_own = |name: &str| match is_alias(name) {
+            true => get("KAFKA_ZOOKEEPER_CONNECT").is_some(),
+            false => name.starts_with(CFG) || name == "ALLOW_PLAINTEXT_LISTENER" || is_bitnami_variable(name),
         };
         if !environment.iter().any(|(name, _)| is_own(name)) {
             return Ok(None);
         }
-        let get = |name: &str| {
-            environment.iter().find(|(known, text)| known == name && !text.is_empty()).map(|(_, text)| text)
-        };
         let mut values = BTreeMap::new();
         for names in BITNAMI {
             // Later values overwrite earlier ones, so the current name wins over its aliases, and `NAME_FILE`
@@ -88,46 +90,32 @@ impl Bitnami {
         self.values.get(variable).map(String::as_str)
     }
 
-    /// Adds Bitnami's defaults for a node that starts without a configuration file. `given` holds all
-    /// settings that were set explicitly.
+    /// Adds Bitnami's defaults for a node that starts without a configuration file.
     ///
     /// # Errors
     /// If client passwords are set but listeners are not. Old Bitnami images then require authentication on
     /// their default listeners.
-    pub(crate) fn add_defaults(
-        &self,
-        given: &Settings,
-        variables: &mut FlatSource,
-    ) -> Result<(), ConfigErrors> {
-        let mut default = |key: &str, text: &str| {
-            if given.get(key).is_none() && !variables.settings.contains_key(key) {
-                variables.set(key, text, Origin::ZeroConfig);
-            }
-        };
-        let roles = non_blank(given, "process.roles").unwrap_or_default();
-        if non_blank(given, "listeners").or(non_blank(given, "advertised.listeners")).is_none() {
+    pub(crate) fn add_defaults(&self, settings: &mut Settings) -> Result<(), ConfigErrors> {
+        let roles = non_blank(settings, "process.roles").unwrap_or_default().to_owned();
+        if non_blank(settings, "listeners").or(non_blank(settings, "advertised.listeners")).is_none() {
             if self.get(CLIENT_PASSWORDS).is_some() {
                 let remedy = "set KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 and \
                               KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT";
-                return Err(refuse(CLIENT_PASSWORDS, "no listener requires authentication", remedy));
+                return Err(refuse(CLIENT_PASSWORDS, "no listener requires authentication", remedy).into());
             }
             let all = [("broker", "PLAINTEXT://:9092"), ("controller", "CONTROLLER://:9093")];
             let own: Vec<_> =
                 all.iter().filter(|(role, _)| roles.contains(role)).map(|(_, own)| *own).collect();
             if !own.is_empty() {
-                default("listeners", &own.join(","));
+                settings.set_default("listeners", &own.join(","));
             }
         }
         // Bitnami's image gives the internal topics one replica. Kafka's default of three is kept only if
         // this node is both broker and controller and there are at least three voters, which are then taken
         // to be brokers too.
         let is_combined = roles.contains("broker") && roles.contains("controller");
-        if !is_combined || entries(given, "controller.quorum.voters").count() < 3 {
-            for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
-                default(&format!("{topic}.replication.factor"), "1");
-            }
-            default("transaction.state.log.min.isr", "1");
-            default("share.coordinator.state.topic.min.isr", "1");
+        if !is_combined || entries(settings, "controller.quorum.voters").count() < 3 {
+            use_one_replica(settings);
         }
         Ok(())
     }
@@ -187,7 +175,9 @@ impl Bitnami {
         let names = split(self.get("KAFKA_CLIENT_USERS").unwrap_or("user"));
         if names.len() != passwords.len() {
             let problem = format!("there are {} passwords for {} users", passwords.len(), names.len());
-            return Err(refuse(CLIENT_PASSWORDS, problem, "write one for each name in KAFKA_CLIENT_USERS"));
+            return Err(
+                refuse(CLIENT_PASSWORDS, problem, "write one for each name in KAFKA_CLIENT_USERS").into()
+            );
         }
         Ok(names.into_iter().zip(passwords).collect())
     }
@@ -210,12 +200,12 @@ impl Bitnami {
         // `variable` is the password variable that this listener needs, `own` is the user as which this node
         // authenticates to other nodes, and `users` are those that the listener accepts.
         let (variable, own, mut users) = if is_controller(settings, listener) {
-            set_default(settings, TO_CONTROLLERS, "PLAIN");
+            settings.set_default(TO_CONTROLLERS, "PLAIN");
             let mechanism = settings.text(TO_CONTROLLERS).unwrap_or_default().to_owned();
-            set_default(settings, &own_enabled, &mechanism);
+            settings.set_default(&own_enabled, &mechanism);
             ("KAFKA_CONTROLLER_PASSWORD", self.controller_user(), Vec::new())
         } else if is_between_brokers(settings, listener) {
-            set_default(settings, BETWEEN_BROKERS, "PLAIN");
+            settings.set_default(BETWEEN_BROKERS, "PLAIN");
             // If no inter-broker user is set, brokers authenticate as the first client user. This is not done
             // with an authorizer, because that user would then need the permissions of a broker.
             let may_borrow = non_blank(settings, "authorizer.class.name").is_none();
@@ -226,7 +216,7 @@ impl Bitnami {
         };
         users.extend(own.clone());
         let is_complete = if variable == CLIENT_PASSWORDS { !users.is_empty() } else { own.is_some() };
-        set_default(settings, ENABLED, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
+        settings.set_default(ENABLED, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         let enabled =
             entries(settings, if settings.get(&own_enabled).is_some() { &own_enabled } else { ENABLED });
         let mechanisms: Vec<_> =
@@ -236,10 +226,10 @@ impl Bitnami {
         let has_module = mechanisms.iter().any(|mechanism| settings.get(&key_of(*mechanism)).is_some());
         if !is_complete && !has_module && !mechanisms.is_empty() {
             let problem = format!("listener {listener} uses SASL, and Ottla has no default password");
-            return Err(refuse(variable, problem, format!("set {variable}")));
+            return Err(refuse(variable, problem, format!("set {variable}")).into());
         }
         for mechanism in mechanisms {
-            set_default(settings, &key_of(mechanism), &module(mechanism, own.as_ref(), &users));
+            settings.set_default(&key_of(mechanism), &module(mechanism, own.as_ref(), &users));
         }
         Ok(())
     }
@@ -257,28 +247,19 @@ impl Bitnami {
     fn add_stores(&self, settings: &mut Settings) -> Result<(), ConfigErrors> {
         let format = self.get("KAFKA_TLS_TYPE").unwrap_or("JKS").to_uppercase();
         let stores: &[(&str, &str)] = match format.as_str() {
-            "JKS" => {
-                &[("ssl.keystore.location", "keystore.jks"), ("ssl.truststore.location", "truststore.jks")]
-            }
             "PEM" => &[
                 ("ssl.keystore.key", "keystore.key"),
                 ("ssl.keystore.certificate.chain", "keystore.pem"),
                 ("ssl.truststore.certificates", "truststore.pem"),
             ],
-            _ => {
-                return Err(refuse(
-                    "KAFKA_TLS_TYPE",
-                    format!("{format} is not a supported key store type"),
-                    "write JKS or PEM",
-                ));
-            }
+            _ => &[("ssl.keystore.location", "keystore.jks"), ("ssl.truststore.location", "truststore.jks")],
         };
         let names = |store: &str| {
             let ends = ["location", "key", "certificates"].map(|end| format!("ssl.{store}.{end}"));
             settings.iter().any(|(key, _)| ends.iter().any(|end| key.ends_with(end)))
         };
         let named = ["keystore", "truststore"].into_iter().filter(|store| names(store)).collect::<Vec<_>>();
-        set_default(settings, "ssl.client.auth", "required");
+        settings.set_default("ssl.client.auth", "required");
         for (key, file) in stores {
             let is_trust = file.starts_with("trust");
             let store = if is_trust { "truststore" } else { "keystore" };
@@ -293,17 +274,17 @@ impl Bitnami {
             let Some((path, content)) = found else {
                 let problem = format!("a listener uses TLS, but {} cannot be read", paths[0]);
                 let remedy = format!("mount the file, or set {}", super::variable_of(key));
-                return Err(error((*key).to_owned(), problem, remedy));
+                return Err(ConfigError::Rule { place: (*key).to_owned(), problem, remedy }.into());
             };
-            set_default(settings, key, if format == "PEM" { &content } else { path });
-            set_default(settings, &format!("ssl.{store}.type"), &format);
+            settings.set_default(key, if format == "PEM" { &content } else { path });
+            settings.set_default(&format!("ssl.{store}.type"), &format);
         }
         let Some(password) = self.get("KAFKA_CERTIFICATE_PASSWORD") else { return Ok(()) };
-        set_default(settings, "ssl.key.password", password);
+        settings.set_default("ssl.key.password", password);
         for store in ["keystore", "truststore"] {
             let is_file = settings.get(&format!("ssl.{store}.location")).is_some();
             if is_file && settings.text(&format!("ssl.{store}.type")) != Some("PEM") {
-                set_default(settings, &format!("ssl.{store}.password"), password);
+                settings.set_default(&format!("ssl.{store}.password"), password);
             }
         }
         Ok(())
@@ -316,12 +297,6 @@ fn has_foreign_key_store(settings: &Settings) -> bool {
     let is_bitnamis = |origin: &Origin| matches!(origin, Origin::Variable(name) if name.starts_with(CFG));
     let is_store = |key: &str| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key");
     settings.iter().any(|(key, setting)| is_store(key) && !is_bitnamis(&setting.origin))
-}
-
-fn set_default(settings: &mut Settings, key: &str, text: &str) {
-    if settings.get(key).is_none() {
-        settings.set(key, text, Origin::ZeroConfig);
-    }
 }
 
 /// Returns the security protocol of each listener that this node listens on or connects to, by listener name.

@@ -24,6 +24,7 @@ pub(super) const NOT_KEYS: &[&str] = &[
     "KAFKA_CREATE_TOPICS",
     "KAFKA_CREATE_TOPICS_SEPARATOR",
     "KAFKA_INITIAL_CONTROLLERS",
+    "KAFKA_JMX_EXPORTER_ENABLED",
     "KAFKA_KRAFT_CLUSTER_ID",
     "KAFKA_SSL_KEYSTORE_CREDENTIALS",
     "KAFKA_SSL_KEYSTORE_FILENAME",
@@ -32,6 +33,7 @@ pub(super) const NOT_KEYS: &[&str] = &[
     "KAFKA_SSL_TRUSTSTORE_FILENAME",
     // These have no effect on a node.
     "KAFKA_CLIENT_LISTENER_NAME",
+    "KAFKA_CLUSTER_NAME",
     "KAFKA_ENABLE_KRAFT",
     "KAFKA_HOME",
     "KAFKA_URL",
@@ -74,7 +76,8 @@ pub(super) const BITNAMI: &[&[&str]] = &[
 pub(super) const CERTIFICATES: &[&str] =
     &["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs", "/opt/bitnami/kafka/conf/certs"];
 
-/// Unsupported variables that make startup fail, each with advice for the operator.
+/// Variables of other images that prevent startup, because a listener could lack its authentication without
+/// them. Each has advice for the operator.
 pub(super) const REFUSED: &[(&str, &str)] = &[
     (
         "KAFKA_ADVERTISED_PROTOCOL_NAME",
@@ -83,66 +86,4 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("KAFKA_MOUNTED_CONF_DIR", "mount the files at /bitnami/kafka/config"),
     ("KAFKA_OPTS_FILE", "write the options into KAFKA_OPTS"),
     ("KAFKA_PROTOCOL_NAME", "name the listeners in KAFKA_LISTENERS and KAFKA_ADVERTISED_LISTENERS"),
-    ("KAFKA_SKIP_KRAFT_STORAGE_INIT", "remove it: only new log directories are formatted"),
-];
-
-/// Words that mark a key as relevant to security, identity or storage. If a variable sets an unknown key with
-/// such a word, startup fails instead of only warning.
-pub(super) const SENSITIVE_WORDS: &[&str] = &[
-    // Security.
-    "acl",
-    "acls",
-    "auth",
-    "authentication",
-    "authorization",
-    "authorizer",
-    "certificate",
-    "credentials",
-    "jaas",
-    "kerberos",
-    "keystore",
-    "ldap",
-    "oauth",
-    "password",
-    "passwords",
-    "principal",
-    "sasl",
-    "security",
-    "ssl",
-    "tls",
-    "truststore",
-    "user",
-    "username",
-    "users",
-    // Identity.
-    "broker.id",
-    "cluster.id",
-    "node.id",
-    "roles",
-    "voters",
-    // Storage.
-    "dir",
-    "directory",
-    "dirs",
-    "storage",
-    "volume",
-];
-
-/// Prefixes of keys that belong to clients and other programs. Kafka's broker ignores them too, so they only
-/// cause a warning.
-pub(super) const NON_BROKER_PREFIXES: &[&str] = &[
-    "clusters",
-    "config.providers",
-    "connect",
-    "consumer",
-    "jmx",
-    "log4j",
-    "producer",
-    "rest",
-    // The settings of the tiered storage plug-in are validated separately.
-    "rsm.config",
-    "sasl.mechanism",
-    "schema",
-    "security.protocol",
-    "ui",
 ];

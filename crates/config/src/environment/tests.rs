@@ -123,7 +123,7 @@ fn keeps_users_of_a_login_file_when_a_password_is_set() {
         ("KAFKA_INTER_BROKER_LISTENER_NAME", "SASL_PLAINTEXT"),
         ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
         ("KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL", "PLAIN"),
-        ("KAFKA_CLIENT_PASSWORD", "stray"),
+        ("KAFKA_CLIENT_PASSWORDS", "stray"),
     ];
     let environment = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let jaas_file = Some(FileText { path: "jaas.conf", text });
@@ -156,7 +156,9 @@ fn has_no_default_password() {
 
 #[test]
 fn reports_passwords_that_protect_nothing() {
-    assert!(refusal("KAFKA_CLIENT_PASSWORDS=1").contains("no listener requires authentication"));
+    for variables in ["KAFKA_CLIENT_PASSWORDS=1", "KAFKA_BROKER_PASSWORD=1 KAFKA_ZOOKEEPER_CONNECT=z"] {
+        assert!(refusal(variables).contains("no listener requires authentication"));
+    }
     let warnings = start(&bitnami("PLAINTEXT", "KAFKA_CLIENT_PASSWORDS=1")).unwrap().warnings;
     assert!(warnings[0].contains("protects nothing"), "{warnings:?}");
     assert!(refusal(&bitnami("PLAINTEXT", "KAFKA_CLIENT_PASSWORDS=1,2")).contains("2 passwords for 1 users"));
@@ -176,7 +178,6 @@ fn finds_bitnamis_stores_and_demands_certificates() {
     assert_eq!((pem.key_store.password, pem.client_auth), (None, ClientAuth::None));
     assert_eq!(tls("KAFKA_CFG_SSL_KEYSTORE_LOCATION=/own").key_store.location.as_deref(), Some("/own"));
     assert!(refusal(&bitnami("SSL", "KAFKA_TLS_TRUSTSTORE_FILE=/lost")).contains("/lost cannot be read"));
-    assert!(refusal(&bitnami("SSL", "KAFKA_TLS_TYPE=DER")).ends_with("write JKS or PEM"));
 }
 
 #[test]
@@ -189,26 +190,21 @@ fn fits_internal_topics_to_bitnamis_voters() {
 }
 
 #[test]
-fn refuses_unknown_variable_when_it_is_guarded() {
-    for (variable, remedy) in [
-        ("KAFKA_SUPER_USER", "write KAFKA_SUPER_USERS instead"),
-        ("KAFKA_CFG_LOG_DIRZ", "write KAFKA_LOG_DIR"),
-        ("KAFKA_NODEID", "write KAFKA_NODE_ID instead"),
-        ("KAFKA_DATA_DIR", "docs/CONFIG.md"),
-        ("KAFKA_LISTENER_NAME_A_B_PLAIN_SASL_JAAS_CONFIG", "KAFKA_LISTENER_NAME_A__B_PLAIN_SASL_JAAS_CONFIG"),
-        ("KAFKA_MOUNTED_CONF_DIR", "/bitnami/kafka/config"),
-    ] {
-        let refused = refusal(&format!("KAFKA_LISTENERS=A_B://:1 {variable}=hunter2"));
-        assert!(refused.starts_with(&format!("environment variable {variable}: ")), "{refused}");
-        assert!(refused.contains(remedy) && !refused.contains("hunter2"), "{refused}");
-    }
+fn refuses_variable_when_a_listener_could_lose_its_authentication() {
+    let refused = refusal("KAFKA_MOUNTED_CONF_DIR=/hunter2");
+    assert!(refused.starts_with("environment variable KAFKA_MOUNTED_CONF_DIR: "), "{refused}");
+    assert!(refused.contains("/bitnami/kafka/config") && !refused.contains("hunter2"), "{refused}");
+    assert!(refusal("KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.3,").contains("must not be empty"));
 }
 
 #[test]
-fn only_warns_when_unknown_key_is_harmless_or_in_a_file() {
-    let harmless =
-        "KAFKA_KRAFT_MODE=true KAFKA_SECURITY_PROTOCOL=SSL KAFKA_ZOOKEEPER_PASSWORD=a KAFKA_UI_USER=a";
-    assert_eq!(start(harmless).unwrap().warnings.len(), 4);
+fn only_warns_when_variable_is_unknown_or_for_a_client() {
+    let of_application = "KAFKA_SASL_USERNAME=hunter2 KAFKA_SECURITY_PROTOCOL=SSL KAFKA_COMPRESSION_TYPE=none \
+                          KAFKA_SASL_CLIENT_CALLBACK_HANDLER_CLASS=a.B KAFKA_CLIENT_PASSWORD=hunter2";
+    let warnings = start(of_application).unwrap().warnings;
+    assert!(warnings.len() == 4 && !warnings.concat().contains("hunter2"), "{warnings:?}");
+    let hint = |variables: &str| start(variables).unwrap().warnings.concat().contains("did you mean");
+    assert!(hint("KAFKA_NUM_PARTITION=2") && !hint("KAFKA_NUM_PARTITION=2 KAFKA_NUM_PARTITIONS=2"));
     let of_kubernetes =
         "KAFKA_PORT=tcp://10.0.0.1:9092 KAFKA_SERVICE_PORT_TLS=1 KAFKA_TLS_PORT_1_TCP_PROTO=tcp";
     assert_eq!(start(of_kubernetes).unwrap().warnings, Vec::<String>::new());
@@ -230,41 +226,4 @@ fn makes_listeners_of_old_host_name_and_port() {
     let new = format!("{old} KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://new:2,");
     assert_eq!(value(&new, "advertised.listeners"), "PLAINTEXT://new:2");
     assert_eq!(value("KAFKA_ZOOKEEPER_CONNECT=z", "advertised.listeners"), "unset", "the machine's name");
-}
-
-#[test]
-fn refuses_broker_with_zookeeper_when_it_is_one_of_several() {
-    for (variables, is_single) in [
-        ("KAFKA_BROKER_ID=0 KAFKA_ADVERTISED_HOST_NAME=kafka", true),
-        ("KAFKA_BROKER_ID=1 KAFKA_ADVERTISED_HOST_NAME=kafka0 KAFKA_MIN_INSYNC_REPLICAS=1", true),
-        ("KAFKA_BROKER_ID=1001", true),
-        ("KAFKA_ADVERTISED_HOST_NAME=10.0.0.2", true),
-        ("KAFKA_BROKER_ID=2", false),
-        ("KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=2", false),
-        ("KAFKA_BROKER_ID=0 KAFKA_ADVERTISED_HOST_NAME=kafka-0", false),
-        ("KAFKA_ADVERTISED_HOST_NAME=kafka2", false),
-    ] {
-        let refused = start(&format!("KAFKA_ZOOKEEPER_CONNECT=z {variables}")).err();
-        assert_eq!(refused.is_none(), is_single, "{variables}: {refused:?}");
-        assert!(refused.is_none_or(|text| text.contains("one of several")), "{variables}");
-    }
-}
-
-#[test]
-fn becomes_voter_with_the_variables_of_the_remedy() {
-    for (prefix, address) in [
-        ("KAFKA_", "KAFKA_ADVERTISED_HOST_NAME=k2"),
-        ("KAFKA_", "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k2:9092"),
-        (
-            "KAFKA_CFG_",
-            "KAFKA_CFG_LISTENERS=PLAINTEXT://:9092 KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://k2:9092",
-        ),
-    ] {
-        let own = format!("{prefix}BROKER_ID=2 {address}");
-        let refused = refusal(&format!("{own} {prefix}ZOOKEEPER_CONNECT=z"));
-        let added: Vec<_> = refused.lines().filter(|line| line.starts_with("  ")).collect();
-        let loaded = start(&format!("{own} {}", added.join(" ").replace("OTHERS", "1@k1:9190"))).unwrap();
-        assert_eq!(loaded.settings.text("controller.quorum.voters"), Some("2@k2:9190,1@k1:9190"));
-        assert_eq!(loaded.broker.listeners.advertised[0].to_string(), "PLAINTEXT://k2:9092");
-    }
 }

@@ -38,14 +38,9 @@ fn with_options(text: &str, options: &str) -> Result<LoadedConfig, String> {
 #[test]
 fn refuses_java_options_that_restrict_something() {
     for option in [
-        "\"-Djdk.tls.disabledAlgorithms=hunter2\"",
-        "-Djdk.tls.allowLegacyResumption=false",
-        "-Djdk.tls.client.protocols=TLSv1.3",
-        "-Djdk.certpath.disabledAlgorithms=hunter2",
-        "-Djava.security.properties==/hunter2",
-        "-Djava.security.manager",
-        "-Djavax.net.ssl.trustStoreType=PKCS11",
-        "-Dorg.apache.kafka.future.allowed.things=hunter2",
+        "\"-Djava.security.properties==/hunter2\"",
+        "-Djava.security.krb5.realm=hunter2",
+        "-XX:VMOptionsFile=/hunter2",
         "@/hunter2",
     ] {
         for variable in ["KAFKA_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "JAVA_TOOL_OPTIONS", "EXTRA_ARGS"] {
@@ -60,10 +55,11 @@ fn refuses_java_options_that_restrict_something() {
 fn accepts_java_options_that_restrict_nothing() {
     let options = "-Dcom.sun.net.ssl.checkRevocation=false -Djavax.net.debug=ssl -Dsun.security.krb5.debug=true \
                    -Dcom.sun.management.jmxremote.ssl=true -Djavax.net.ssl.keyStorePassword=a -javaagent:/a.jar \
-                   -Djava.security.egd=file:/dev/./urandom -Djdk.tls.client.protocols=TLSv1.2,TLSv1.3 \
+                   -Djava.security.egd=file:/dev/./urandom -Djdk.tls.client.protocols=hunter2 \
                    -Djavax.net.ssl.trustStoreType=pkcs12 -Dorg.apache.kafka.automatic.config.providers=none";
-    let overridden = ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStoreType=PKCS11");
-    assert_eq!(start("", &[("KAFKA_OPTS", options), overridden]).unwrap().warnings, Vec::<String>::new());
+    let warning =
+        "environment variable KAFKA_OPTS: -Djdk.tls.client.protocols has no effect: Ottla has no JVM";
+    assert_eq!(with_options("", options).unwrap().warnings, [warning]);
 }
 
 #[test]
@@ -118,16 +114,12 @@ fn reads_timeouts_and_backoff_of_the_token_endpoint() {
 }
 
 #[test]
-fn obeys_lists_of_allowed_urls_and_modules() {
+fn obeys_list_of_allowed_urls() {
     let urls = "sasl.oauthbearer.allowed.urls";
     for (property, refused) in [
         (format!("{urls}=https://a/keys,https://a/token"), None),
         (format!("{urls}=https://a/keys"), Some("the URL in sasl.oauthbearer.token.endpoint.url")),
         (format!("{urls}=https://a/token"), Some("the URL in sasl.oauthbearer.jwks.endpoint.url")),
-        (format!("allowed.login.modules=a.B,{OAUTH}LoginModule"), None),
-        ("allowed.login.modules=a.B".into(), Some("does not allow the login module")),
-        ("disallowed.login.modules=a.B".into(), None),
-        (format!("disallowed.login.modules={OAUTH}LoginModule"), Some("does not allow the login module")),
     ] {
         let errors = with_options(&signed(), &format!("-Dorg.apache.kafka.{property}")).err();
         assert_eq!(errors.is_some(), refused.is_some(), "{property}: {errors:?}");
@@ -144,9 +136,7 @@ fn refuses_foreign_classes_also_behind_prefixes() {
         "listener.name.in.principal.builder.class",
         "create.topic.policy.class.name",
         "alter.config.policy.class.name",
-        "client.quota.callback.class",
         "listener.name.in.ssl.engine.factory.class",
-        "listener.name.in.plain.sasl.login.class",
     ] {
         let refused = start(&format!("{name}=a.B"), &[]).map(drop).expect_err(name);
         assert!(
@@ -157,9 +147,8 @@ fn refuses_foreign_classes_also_behind_prefixes() {
                ssl.engine.factory.class=org.apache.kafka.common.security.ssl.DefaultSslEngineFactory\n\
                remote.log.storage.system.enable=FALSE";
     assert_eq!(start(own, &[]).unwrap().warnings, Vec::<String>::new());
-    let secret =
-        start("sasl.oauthbearer.assertion.private.key.passphrase=hunter2", &[]).map(drop).unwrap_err();
-    assert!(!secret.contains("hunter2"), "{secret}");
+    let secret = start("sasl.oauthbearer.assertion.private.key.passphrase=hunter2", &[]).unwrap().warnings;
+    assert!(secret.len() == 1 && !secret[0].contains("hunter2"), "{secret:?}");
 }
 
 #[test]

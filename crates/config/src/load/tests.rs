@@ -330,14 +330,6 @@ const RULES: &[(&str, &str)] = &[
     ("log.dirs=", "Configuration 'log.dirs' must not be empty."),
     ("log.dir=", "Configuration 'log.dir' must not be empty."),
     ("advertised.listeners=", "Configuration 'advertised.listeners' must not be empty."),
-    ("group.consumer.assignors=", "Configuration 'group.consumer.assignors' must not be empty."),
-    ("group.consumer.assignors=range,com.example.A", "Java class com.example.A cannot be loaded"),
-    ("group.streams.assignors=range", "name only Kafka's own assignors: sticky"),
-    (
-        "group.consumer.assignors=range,org.apache.kafka.coordinator.group.assignor.RangeAssignor",
-        "Assignor name 'range' is already registered",
-    ),
-    ("group.streams.topology.description.plugin.class=a.B", "Java class a.B cannot be loaded"),
     ("group.coordinator.rebalance.protocols=consumer", "Disabling the 'classic' protocol is not supported"),
     ("group.consumer.heartbeat.interval.ms=4999", "greater than or equal to group.consumer.min.heartbeat"),
     ("group.streams.session.timeout.ms=60001", "less than or equal to group.streams.max.session.timeout.ms"),
@@ -350,7 +342,6 @@ const RULES: &[(&str, &str)] = &[
     ("group.share.record.lock.duration.ms=1000", "greater than or equal to group.share.min.record.lock"),
     ("group.share.partition.max.record.locks=4001", "max.partition.max.record.locks must be greater than"),
     ("group.share.max.share.sessions=199", "must be greater than or equal to group.share.max.size"),
-    ("group.share.assignors=uniform", "name only Kafka's own assignors: simple"),
     ("group.share.persister.class.name=a.B", "Ottla supports only the default"),
     ("group.share.dlq.manager.class.name=a.B", "Ottla supports only the default"),
     ("group.streams.num.standby.replicas=3", "less than or equal to group.streams.max.standby.replicas"),
@@ -377,10 +368,6 @@ const RULES: &[(&str, &str)] = &[
         "Failed to parse entry 1@localhost:29093;2@",
     ),
     ("controller.quorum.bootstrap.servers=a;b:1", "Failed to parse host name from a;b:1"),
-    (
-        "replica.selector.class=com.example.S",
-        "replica.selector.class=\"com.example.S\": String must be one of",
-    ),
     ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", "cannot use the nonroutable meta-address 0.0.0.0"),
     ("advertised.listeners=SSL://h:1", "must be equal to or a subset of the ones defined in listeners"),
     ("inter.broker.listener.name=CONTROLLER", "must be a listener name defined in advertised.listeners."),
@@ -442,6 +429,26 @@ fn accepts_configurations_that_kafka_accepts() {
     assert_eq!(quorum.bootstrap_servers, [("localhost".to_owned(), 1), ("b".to_owned(), 2)]);
     let loaded = with("log.dirs=/a,/b\nmetadata.log.dir=/b/").unwrap();
     assert_eq!(loaded.broker.dirs.metadata_log_dir, "/b", "has the spelling of log.dirs");
+}
+
+#[test]
+fn uses_defaults_when_classes_cannot_admit_anyone() {
+    for key in [
+        "client.quota.callback.class",
+        "group.consumer.assignors",
+        "group.streams.assignors",
+        "group.streams.topology.description.plugin.class",
+        "replica.selector.class",
+        "sasl.login.class",
+    ] {
+        let LoadedConfig { broker, warnings, .. } = with(&format!("{key}=a.B")).unwrap();
+        assert!(warnings.concat().contains(&format!("{key} has no effect")), "{warnings:?}");
+        assert_eq!(broker.groups, BrokerConfig::default().groups, "{key}");
+    }
+    assert_eq!(
+        with("group.consumer.assignors=a.B,range").unwrap().broker.groups.consumer.assignors,
+        ["range"]
+    );
 }
 
 #[test]

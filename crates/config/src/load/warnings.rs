@@ -3,6 +3,7 @@
 use crate::{
     broker::BrokerConfig,
     console::ConsoleConfig,
+    groups,
     key::{Scope, Status},
     origin::Origin,
     remote::{self, PlugInKey},
@@ -17,6 +18,7 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
     let settings = &config.layers.static_config;
     let own = settings.iter().filter(|(name, setting)| {
         !settings.providers.has_key(name)
+            && !is_strimzi_reporter(&setting.text)
             && !matches!(setting.origin, Origin::ZeroConfig | Origin::Derived(_))
     });
     let of_keys = own.filter_map(|(name, setting)| {
@@ -24,6 +26,11 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
         Some(format!("{}: {problem}", setting.origin))
     });
     of_keys.chain(config.sasl.warnings()).chain(config.memory.warnings(&config.layers)).collect()
+}
+
+/// True if a value names only the classes of Strimzi's metrics reporter, whose metric names Ottla serves.
+fn is_strimzi_reporter(text: &str) -> bool {
+    text.split(',').all(|class| class.starts_with("io.strimzi.kafka.metrics.prometheus."))
 }
 
 /// Warns about a listener prefix that matches no listener. Kafka silently ignores such a setting, even if it
@@ -48,7 +55,8 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
 fn of_key(name: &str, setting: &Setting, settings: &Settings) -> Option<String> {
     if let Some(key) = table::find_broker(name) {
         return match key.status {
-            Status::Implemented | Status::Unsupported => None,
+            Status::Implemented => of_class(name, &setting.text),
+            Status::Unsupported => None,
             Status::NoEffect => (Value::parse(key, &setting.text).ok() != default_of(key))
                 .then(|| format!("{name} has no effect: {}", key.doc)),
         };
@@ -61,8 +69,18 @@ fn of_key(name: &str, setting: &Setting, settings: &Settings) -> Option<String> 
         Some(PlugInKey::Ignored(reason)) => return Some(format!("{name} has no effect: {reason}")),
         None => {}
     }
-    Some(match table::nearest(Scope::Broker, name) {
+    Some(match table::nearest(Scope::Broker, name).filter(|nearest| settings.get(nearest).is_none()) {
         Some(nearest) => format!("unknown key {name}, did you mean {nearest}?"),
         None => format!("unknown key {name} has no effect"),
     })
+}
+
+/// Warns about a custom class that only decides where work is done, so that Kafka's default can replace it.
+fn of_class(name: &str, text: &str) -> Option<String> {
+    let is_missing = |class: &str| match name {
+        "replica.selector.class" => class != "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        _ => groups::lacks_class(name, class),
+    };
+    let class = text.split(',').map(str::trim).find(|class| !class.is_empty() && is_missing(class))?;
+    Some(format!("{class} in {name} has no effect: Ottla runs no Java code"))
 }

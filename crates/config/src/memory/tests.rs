@@ -85,7 +85,8 @@ fn obeys_configured_pools_and_warns_when_they_do_not_fit() {
 #[test]
 fn lowers_the_largest_request_unless_its_memory_is_set() {
     let sample = in_container(128, &["socket.request.max.bytes=104857600"]);
-    assert_eq!(described(&sample, REQUEST_MAX).0, "8388608");
+    assert_eq!(sample.broker.sockets.request_max_bytes, 8 << 20);
+    assert_eq!(described(&sample, REQUEST_MAX), ("104857600".into(), ConfigSource::StaticBroker));
     assert_eq!(sample.warnings, [""; 0]);
     let raised = in_container(128, &["socket.request.max.bytes=20000000"]);
     assert!(raised.warnings[0].contains("is lowered to 8388608"));

@@ -40,6 +40,8 @@ impl Secrets {
     pub(crate) fn read(providers: &Providers, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut secrets = Self::default();
         let mut total = 0;
+        // A client must not make the broker call Kubernetes, whose Secrets include the node's private key.
+        let mut refuse = |_: &str| Err("only server.properties can refer to Kubernetes Secrets".to_owned());
         for (name, value) in broker.iter().chain(cluster) {
             for text in secret_parts(name, value) {
                 let placeholder_count =
@@ -49,7 +51,7 @@ impl Secrets {
                 }
                 total += placeholder_count;
                 let secret = if total <= MAX_PLACEHOLDERS {
-                    replace(&text, providers).map(|filled| Secret(filled.unwrap_or_default()))
+                    replace(&text, providers, &mut refuse).map(|filled| Secret(filled.unwrap_or_default()))
                 } else {
                     Err(format!("a broker's dynamic values may have at most {MAX_PLACEHOLDERS} placeholders"))
                 };
@@ -149,7 +151,8 @@ mod tests {
 
     fn started() -> LoadedConfig {
         let overrides = [
-            "config.providers=file",
+            "config.providers=file,k8s",
+            "config.providers.k8s.class=io.strimzi.kafka.KubernetesSecretConfigProvider",
             "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider",
             "config.providers.file.param.allowed.paths=/run",
             "listeners=PLAINTEXT://127.0.0.1:1,S://127.0.0.1:2,CONTROLLER://127.0.0.1:3",
@@ -164,6 +167,7 @@ mod tests {
             overrides: &overrides,
             environment: &environment,
             files,
+            kubernetes_secrets: Some(|_, _| Ok([("key".into(), "private".into())].into())),
             ..ConfigSources::default()
         })
         .unwrap()
@@ -239,6 +243,12 @@ mod tests {
                 "{name}={value}"
             );
         }
+    }
+
+    #[test]
+    fn reads_no_kubernetes_secret_when_the_value_is_dynamic() {
+        let config = with(&[(PASSWORD, "${k8s:ns/node:key}")]);
+        assert!(config.layers.placeholder_errors()[0].contains("only server.properties"));
     }
 
     #[test]

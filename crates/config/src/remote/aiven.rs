@@ -15,7 +15,6 @@ pub(super) const UPLOAD_LIMIT: &str = "upload.rate.limit.bytes.per.second";
 const BACKEND: &str = "storage.backend.class";
 const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
 const KEY_PREFIX: &str = "key.prefix";
-const MASK: &str = "key.prefix.mask";
 const ENCRYPTION: &str = "encryption.enabled";
 const FORMAT: &str = "segment.format";
 const ROOT: &str = "storage.root";
@@ -24,8 +23,6 @@ const S3_ENDPOINT: &str = "storage.s3.endpoint.url";
 const S3_PATH_STYLE: &str = "storage.s3.path.style.access.enabled";
 const S3_CERTIFICATES: &str = "storage.aws.certificate.check.enabled";
 const S3_CHECKSUMS: &str = "storage.aws.checksum.check.enabled";
-const S3_PROVIDER: &str = "storage.aws.credentials.provider.class";
-const S3_CREDENTIALS_FILE: &str = "storage.aws.credentials.file";
 const GOOGLE_BUCKET: &str = "storage.gcs.bucket.name";
 const GOOGLE_DEFAULT: &str = "storage.gcs.credentials.default";
 const AZURE_CONTAINER: &str = "storage.azure.container.name";
@@ -36,7 +33,6 @@ const READ: &[&str] = &[
     UPLOAD_LIMIT,
     BACKEND,
     KEY_PREFIX,
-    MASK,
     ENCRYPTION,
     FORMAT,
     ROOT,
@@ -45,8 +41,6 @@ const READ: &[&str] = &[
     S3_PATH_STYLE,
     S3_CERTIFICATES,
     S3_CHECKSUMS,
-    S3_PROVIDER,
-    S3_CREDENTIALS_FILE,
     GOOGLE_BUCKET,
     GOOGLE_DEFAULT,
     AZURE_CONTAINER,
@@ -89,6 +83,9 @@ const IGNORED: &[(&str, &str)] = &[
     ("encryption.key.", "the plug-in's encryption is off"),
     ("iceberg.", "the format of segments is kafka"),
     ("structure.provider.", "the format of segments is kafka"),
+    ("key.prefix.mask", "Ottla logs object names without masking the prefix"),
+    ("storage.aws.credentials.", "Ottla uses the access keys, AWS's variables, or the role of its machine"),
+    ("storage.proxy.", "use the option proxy_url in ottla.remote.storage.options"),
     ("storage.overwrite.enabled", "each upload of a segment has a new name"),
     ("storage.s3.api.call.", "ottla.remote.request.timeout.ms limits requests"),
     ("storage.s3.legacy.md5.", "Ottla does not use Amazon's library"),
@@ -97,10 +94,6 @@ const IGNORED: &[(&str, &str)] = &[
         "objects get the default class. A lifecycle rule of the bucket can change it",
     ),
 ];
-
-/// The AWS SDK's credentials providers whose sources Ottla also checks.
-const USUAL_PROVIDERS: &[&str] =
-    &["Default", "EnvironmentVariable", "WebIdentityTokenFile", "Container", "InstanceProfile"];
 
 type Options = Vec<(String, String)>;
 
@@ -124,7 +117,7 @@ pub(super) fn store(plug_in: PlugIn<'_>, request_timeout_ms: i64) -> Result<Stor
         Some("s3.S3Storage") => (StoreLocation::S3 { bucket: name(S3_BUCKET)? }, s3(plug_in)?),
         Some("gcs.GcsStorage") => (StoreLocation::Google { bucket: name(GOOGLE_BUCKET)? }, google(plug_in)?),
         Some("azure.AzureBlobStorage") => {
-            (StoreLocation::Azure { container: name(AZURE_CONTAINER)? }, azure(plug_in)?)
+            (StoreLocation::Azure { container: name(AZURE_CONTAINER)? }, azure(plug_in))
         }
         _ => {
             let remedy = "use the plug-in's FileSystemStorage, S3Storage, GcsStorage or AzureBlobStorage";
@@ -139,43 +132,25 @@ pub(super) fn store(plug_in: PlugIn<'_>, request_timeout_ms: i64) -> Result<Stor
     Ok(StoreConfig { location, prefix, options, request_timeout_ms })
 }
 
-/// Refuses the settings that Ottla can neither honor nor safely ignore.
+/// Refuses the settings without which Ottla could not read the objects, or would store them unencrypted.
 fn refuse_restrictions(plug_in: PlugIn<'_>) -> Result<(), RuleViolation> {
-    let disable_tiering = "turn tiering off for all topics while still on Kafka, then remove this setting";
+    let remedy = "turn tiering off for all topics while still on Kafka, then remove this setting";
     if plug_in.flag(ENCRYPTION)? == Some(true) {
         return Err(plug_in.violation(
             ENCRYPTION,
             "is true, but Ottla lacks the plug-in's encryption",
-            disable_tiering,
+            remedy,
         ));
     }
     if plug_in.text(FORMAT).is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
-        return Err(plug_in.violation(
-            FORMAT,
-            "is not kafka, the only format that Ottla reads",
-            disable_tiering,
-        ));
+        return Err(plug_in.violation(FORMAT, "is not kafka, the only format that Ottla reads", remedy));
     }
-    if plug_in.flag(MASK)? == Some(true) {
-        return Err(plug_in.violation(
-            MASK,
-            "is true, but Ottla logs object names without masking the prefix",
-            "remove this setting",
-        ));
-    }
-    let names = plug_in.settings.iter().filter_map(|(name, _)| name.strip_prefix(plug_in.prefix));
-    for name in names.filter(|name| name.starts_with("storage.") && plug_in.text(name).is_some()) {
-        let option = if name.starts_with("storage.proxy.") {
-            "proxy_url"
-        } else if name.split('.').any(|word| matches!(word, "sse" | "kms" | "encryption")) {
-            "server_side_encryption"
-        } else {
-            continue;
-        };
-        let remedy = format!("replace it by the option {option} in ottla.remote.storage.options");
-        return Err(plug_in.violation(name, "is not supported", &remedy));
-    }
-    Ok(())
+    let encrypts = |name: &str| name.split('.').any(|word| matches!(word, "sse" | "kms" | "encryption"));
+    let mut names = plug_in.settings.iter().filter_map(|(name, _)| name.strip_prefix(plug_in.prefix));
+    let found =
+        names.find(|name| name.starts_with("storage.") && encrypts(name) && plug_in.text(name).is_some());
+    let remedy = "replace it by the option server_side_encryption in ottla.remote.storage.options";
+    found.map_or(Ok(()), |name| Err(plug_in.violation(name, "is not supported", remedy)))
 }
 
 fn option(name: &str, value: &str) -> (String, String) {
@@ -186,21 +161,8 @@ fn pass_through(plug_in: PlugIn<'_>, copied: PassThroughSettings) -> Options {
     copied.iter().filter_map(|(key, name)| Some(option(name, plug_in.text(key)?))).collect()
 }
 
-/// Translates the plug-in's S3 settings to `object_store` options, and refuses the sources of credentials
-/// that Ottla does not support.
+/// Translates the plug-in's S3 settings to `object_store` options.
 fn s3(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
-    let is_usual = |class: &str| {
-        let short = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
-        let short = short.and_then(|short| short.strip_suffix("CredentialsProvider"));
-        short.is_some_and(|short| USUAL_PROVIDERS.contains(&short))
-    };
-    let remedy = "remove it, and give credentials in the environment, by a role, or as access keys";
-    if plug_in.text(S3_PROVIDER).is_some_and(|class| !is_usual(class)) {
-        return Err(plug_in.violation(S3_PROVIDER, "names a Java class that cannot be loaded", remedy));
-    }
-    if plug_in.text(S3_CREDENTIALS_FILE).is_some() {
-        return Err(plug_in.violation(S3_CREDENTIALS_FILE, "is not supported", remedy));
-    }
     let mut options = pass_through(plug_in, S3);
     let is_virtual = plug_in.flag(S3_PATH_STYLE)? == Some(false);
     if let Some(endpoint) = plug_in.text(S3_ENDPOINT) {
@@ -234,20 +196,13 @@ fn google(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
 
 /// Translates the plug-in's Azure settings, including the parts of a connection string, to `object_store`
 /// options.
-fn azure(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
+fn azure(plug_in: PlugIn<'_>) -> Options {
     let mut options = pass_through(plug_in, AZURE);
-    let Some(connection) = plug_in.text(AZURE_CONNECTION) else { return Ok(options) };
+    let Some(connection) = plug_in.text(AZURE_CONNECTION) else { return options };
     let part = |wanted: &str| {
         let mut parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
         parts.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
     };
-    if part("AccountName").or_else(|| part("UseDevelopmentStorage")).is_none() {
-        return Err(plug_in.violation(
-            AZURE_CONNECTION,
-            "has no AccountName",
-            "add ;AccountName= and the name",
-        ));
-    }
     let copied = [
         ("AccountName", "account_name"),
         ("AccountKey", "account_key"),
@@ -260,5 +215,5 @@ fn azure(plug_in: PlugIn<'_>) -> Result<Options, RuleViolation> {
         Some(format!("{scheme}://{}.blob.{}", part("AccountName")?, part("EndpointSuffix")?))
     });
     options.extend(endpoint.map(|endpoint| option("endpoint", &endpoint)));
-    Ok(options)
+    options
 }

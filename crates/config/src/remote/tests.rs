@@ -116,8 +116,7 @@ fn refuses_start_without_showing_a_secret() {
         (s3("rsm.config.key.prefix=/p"), "begins with a slash"),
         (s3("rsm.config.encryption.enabled=TRUE"), "lacks the plug-in's encryption"),
         (s3("rsm.config.segment.format=iceberg"), "is not kafka"),
-        (s3("rsm.config.storage.proxy.password=hunter2"), "proxy_url"),
-        (s3("rsm.config.storage.aws.credentials.provider.class=a.B"), "provider.class names a Java class"),
+        (s3("rsm.config.storage.s3.sse.key=hunter2"), "server_side_encryption"),
     ] {
         let refused = start(&text).map(drop).expect_err(&text);
         assert!(refused.contains(reason) && !refused.contains("hunter2"), "{refused}");
@@ -146,6 +145,10 @@ fn calls_no_key_of_the_plug_in_unknown() {
     let [unknown, needless] = &warnings[..] else { panic!("{warnings:?}") };
     assert!(unknown.contains("unknown key rsm.config.chunk.sise"), "{unknown}");
     assert!(needless.contains(": rsm.config.chunk.size has no effect: Ottla chooses"), "{needless}");
+    for key in ["storage.proxy.password", "storage.aws.credentials.provider.class", "key.prefix.mask"] {
+        let warnings = start(&s3(&format!("rsm.config.{key}=true"))).unwrap().warnings;
+        assert!(warnings.concat().contains(&format!("{key} has no effect: ")), "{warnings:?}");
+    }
 }
 
 fn tiering(broker: &str, topic: &str) -> Option<TopicTiering> {

@@ -11,8 +11,8 @@ keys! { NETWORK: Broker;
         "Addresses that clients connect to; by default, those of listeners."
     needless "background.threads": Int = "10", AtLeast(1), High, ClusterWide;
         "Kafka's threads for background work. Ottla starts threads as it needs them."
-    refused "client.quota.callback.class": Class = null, Any, Low, ReadOnly;
-        "Java class that computes client quotas."
+    needless "client.quota.callback.class": Class = null, Any, Low, ReadOnly;
+        "Java class that computes client quotas. Ottla applies only the quotas in the cluster metadata."
     done "connection.failed.authentication.delay.ms": Int = "100", AtLeast(0), Low, ReadOnly;
         "Wait before a connection that failed to authenticate is closed."
     done "connections.max.idle.ms": Long = "600000", Any, Medium, ReadOnly;
@@ -67,13 +67,13 @@ keys! { NETWORK: Broker;
         "Samples kept for client quotas."
     done "quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
         "Length of a sample of client quotas."
-    done "request.timeout.ms": Int = "30000", Any, High, ReadOnly;
+    done "request.timeout.ms": Int = "30000", AtLeast(1), High, ReadOnly;
         "Timeout of the broker's own requests."
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
-    done "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
+    done "socket.connection.setup.timeout.max.ms": Long = "30000", AtLeast(1), Medium, ReadOnly;
         "The connection setup timeout doubles after each failure, up to this value."
-    done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
+    done "socket.connection.setup.timeout.ms": Long = "10000", AtLeast(1), Medium, ReadOnly;
         "Time limit to set up a connection for requests to other nodes, except fetches and Raft requests. If it is not set, Ottla uses 2 seconds. The TCP handshake itself is limited to 4 seconds."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;
         "Maximum number of connections waiting to be accepted, per listener. The default of 50 means the kernel's maximum (net.core.somaxconn)."

@@ -7,7 +7,7 @@
 use super::keys;
 
 keys! { QUORUM: Broker;
-    done "broker.heartbeat.interval.ms": Int = "2000", Any, Medium, ReadOnly;
+    done "broker.heartbeat.interval.ms": Int = "2000", AtLeast(0), Medium, ReadOnly;
         "Interval between a broker's heartbeats to the controller."
     done "broker.id": Int = "-1", Any, High, ReadOnly;
         "Older name of node.id."

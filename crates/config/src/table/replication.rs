@@ -62,8 +62,8 @@ keys! { REPLICATION: Broker;
     done "replica.lag.time.max.ms": Long = "30000", Any, High, ReadOnly;
         "Time after which a follower that has not caught up is removed from the ISR. Unless this is set \
          explicitly, a follower that cannot reach its leader is removed after broker.session.timeout.ms."
-    done "replica.selector.class": String = null, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, ReadOnly;
-        "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with this class, from a replica in their rack (KIP-392)."
+    done "replica.selector.class": String = null, Any, Medium, ReadOnly;
+        "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with org.apache.kafka.common.replica.RackAwareReplicaSelector, from a replica in their rack (KIP-392)."
     done "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;
         "Receive buffer of a follower's socket. With -1 or the default, the kernel adapts the size."
     done "replica.socket.timeout.ms": Int = "30000", Any, High, ReadOnly;

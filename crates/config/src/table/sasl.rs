@@ -19,8 +19,8 @@ keys! { SASL: Broker;
         "Secret that signs delegation tokens. Without it, delegation tokens are disabled."
     refused "principal.builder.class": Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Any, Medium, PerBroker;
         "Java class that determines the user of a connection. Only the default is supported."
-    refused "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly;
-        "Java class for SASL callbacks of the broker's own connections."
+    needless "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly;
+        "Java class for SASL callbacks of the broker's own connections. Ottla uses its own code."
     done "sasl.enabled.mechanisms": List = "GSSAPI", Any, Medium, PerBroker;
         "SASL mechanisms that clients may use."
     done "sasl.jaas.config": Password = null, Any, Medium, PerBroker;
@@ -42,8 +42,8 @@ keys! { SASL: Broker;
     done "sasl.login.callback.handler.class": Class = null, Any, Medium, ReadOnly;
         "OAuth: class that obtains the broker's own token. Without one, the broker creates unsigned tokens, \
          which are only suitable for tests."
-    refused "sasl.login.class": Class = null, Any, Medium, ReadOnly;
-        "Java class that performs the JAAS login."
+    needless "sasl.login.class": Class = null, Any, Medium, ReadOnly;
+        "Java class that performs the JAAS login. Ottla uses its own code."
     done "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
         "OAuth: timeout for connecting to the token endpoint, including the TLS handshake. 10 seconds unless \
          it is set above 0."
@@ -69,28 +69,28 @@ keys! { SASL: Broker;
         "Accepts tokens without checking their audience."
     done "sasl.oauthbearer.allow.unverified.issuer": Boolean = "false", Any, Medium, ReadOnly;
         "Accepts tokens without checking their issuer."
-    refused "sasl.oauthbearer.assertion.algorithm": String = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly;
-        "OAuth: algorithm that signs the client assertion."
-    refused "sasl.oauthbearer.assertion.claim.aud": String = null, Any, Medium, ReadOnly;
-        "OAuth: audience claim of the client assertion."
-    refused "sasl.oauthbearer.assertion.claim.exp.seconds": Int = "300", Between(0, 86_400), Low, ReadOnly;
-        "OAuth: lifetime of the client assertion."
-    refused "sasl.oauthbearer.assertion.claim.iss": String = null, Any, Medium, ReadOnly;
-        "OAuth: issuer claim of the client assertion."
-    refused "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly;
-        "OAuth: puts a unique id into the client assertion."
-    refused "sasl.oauthbearer.assertion.claim.nbf.seconds": Int = "60", Between(0, 3600), Low, ReadOnly;
-        "OAuth: seconds before its creation from which the client assertion is valid."
-    refused "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly;
-        "OAuth: subject claim of the client assertion."
-    refused "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly;
-        "OAuth: file that contains a pre-generated client assertion."
-    refused "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly;
-        "OAuth: private key that signs the client assertion."
-    refused "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly;
-        "OAuth: passphrase of the private key that signs the client assertion."
-    refused "sasl.oauthbearer.assertion.template.file": String = null, Any, Medium, ReadOnly;
-        "OAuth: template of the client assertion."
+    needless "sasl.oauthbearer.assertion.algorithm": String = "RS256", OneOfAnyCase(&["ES256", "RS256"]), Medium, ReadOnly;
+        "OAuth: algorithm that signs the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.aud": String = null, Any, Medium, ReadOnly;
+        "OAuth: audience claim of the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.exp.seconds": Int = "300", Between(0, 86_400), Low, ReadOnly;
+        "OAuth: lifetime of the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.iss": String = null, Any, Medium, ReadOnly;
+        "OAuth: issuer claim of the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.jti.include": Boolean = "false", Any, Medium, ReadOnly;
+        "OAuth: puts a unique id into the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.nbf.seconds": Int = "60", Between(0, 3600), Low, ReadOnly;
+        "OAuth: seconds before its creation from which the client assertion is valid. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly;
+        "OAuth: subject claim of the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly;
+        "OAuth: file that contains a pre-generated client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly;
+        "OAuth: private key that signs the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly;
+        "OAuth: passphrase of the private key that signs the client assertion. Ottla has no client assertions."
+    needless "sasl.oauthbearer.assertion.template.file": String = null, Any, Medium, ReadOnly;
+        "OAuth: template of the client assertion. Ottla has no client assertions."
     done "sasl.oauthbearer.client.credentials.client.id": String = null, Any, Medium, ReadOnly;
         "OAuth: client id of the client credentials grant."
     done "sasl.oauthbearer.client.credentials.client.secret": Password = null, Any, Medium, ReadOnly;

@@ -103,7 +103,7 @@ keys! { SHARE_STREAMS_GROUPS: Broker;
         "Session timeout of members of streams groups."
     done "group.streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
         "Interval at which members of a streams group report their task offsets."
-    refused "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
+    done "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
         "Plugin that stores topology descriptions (KIP-1331). Only \
          org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin is supported."
     needless "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;

@@ -1,9 +1,13 @@
 //! Formats numbers, times, URLs and commands.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 pub(crate) use ottla_diagnosis::text::{count, duration, list, number, quoted, sentence, size};
-use time::{Date, Month, OffsetDateTime};
 
 use crate::request::{PageError, Result};
+
+/// The start of the year 10000 in milliseconds since 1970.
+const END_OF_DATES: i64 = 253_402_300_800_000;
 
 /// Returns a path with its query.
 pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
@@ -16,46 +20,33 @@ pub(crate) fn rate(bytes_per_second: f32) -> String {
 }
 
 /// Returns milliseconds since 1970 as a date and a time in UTC.
-pub(crate) fn format_timestamp(ms: i64) -> String {
-    match OffsetDateTime::from_unix_timestamp(ms / 1000) {
-        Ok(at) if ms >= 0 => format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()),
-        _ => super::UNKNOWN.to_owned(),
-    }
+pub(crate) fn format_timestamp_ms(ms: i64) -> String {
+    let 0..END_OF_DATES = ms else { return super::UNKNOWN.to_owned() };
+    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms as u64));
+    time.to_string().replace('T', " ").replace('Z', "")
 }
 
-/// Same as [`format_timestamp`], with milliseconds.
-pub(crate) fn format_timestamp_ms(ms: i64) -> String {
-    let seconds = format_timestamp(ms);
-    if seconds == super::UNKNOWN { seconds } else { format!("{seconds}.{:03}", ms % 1000) }
+/// Same as [`format_timestamp_ms`], without the milliseconds.
+pub(crate) fn format_timestamp(ms: i64) -> String {
+    format!("{:.19}", format_timestamp_ms(ms))
 }
 
 /// Parses a date in UTC, optionally followed by a partial or full time. Returns milliseconds since 1970.
 pub(crate) fn parse_timestamp(text: &str) -> Result<i64> {
-    let parse = || {
-        let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
-        let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let follows_seconds = fraction.is_empty() || text.matches(':').count() == 2;
-        if !follows_seconds || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
-            return None;
-        }
-        let ms: i64 = format!("{fraction:0<3.3}").parse().ok()?;
-        let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "0"));
-        let (year, month_and_day) = date.split_once('-')?;
-        let (month, day) = month_and_day.split_once('-')?;
-        let parts = [year, month, day].into_iter().chain(time.splitn(3, ':')).map(parse_digits);
-        let parts: Vec<u16> = parts.collect::<Option<_>>()?;
-        let part = |at: usize| u8::try_from(parts.get(at).copied().unwrap_or(0)).ok();
-        let date =
-            Date::from_calendar_date(parts[0].into(), Month::try_from(part(1)?).ok()?, part(2)?).ok()?;
-        let seconds = date.with_hms(part(3)?, part(4)?, part(5)?).ok()?.assume_utc().unix_timestamp();
-        (seconds >= 0).then_some(seconds * 1000 + ms)
-    };
-    parse().ok_or_else(|| PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30."))
+    let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
+    let missing = "1970-01-01 00:00:00".get(text.len()..).filter(|rest| rest.starts_with([' ', ':']));
+    let time = humantime::parse_rfc3339_weak(&format!("{text}{}", missing.unwrap_or_default()));
+    match time.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()) {
+        // The parser would ignore some offsets from UTC.
+        Some(since) if !text.contains('+') => Ok(since.as_millis() as i64),
+        _ => Err(PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30.")),
+    }
 }
 
-/// Parses a number without a sign. `str::parse` alone would accept the `+01` of an offset from UTC.
-fn parse_digits(text: &str) -> Option<u16> {
-    if text.starts_with('+') { None } else { text.parse().ok() }
+/// Parses an offset, which may have separators.
+pub(crate) fn parse_offset(text: &str) -> Result<i64> {
+    let offset = text.replace(',', "").trim().parse::<u64>();
+    Ok(offset.map_err(|_| PageError::invalid("Enter an offset."))?.try_into().unwrap_or(i64::MAX))
 }
 
 pub(crate) fn address(host: &str, port: u16) -> String {

@@ -36,12 +36,9 @@ fn from_request(request: &Request) -> Result<Acl> {
     Ok(Acl {
         principal: Acl::principal_of(principal),
         kind,
-        name: if kind == ResourceKind::Cluster && request.text("name").is_empty() {
-            Resource::CLUSTER.name
-        } else {
-            request.text("name")
-        }
-        .into(),
+        name: request
+            .param_or("name", if kind == ResourceKind::Cluster { Resource::CLUSTER.name } else { "" })
+            .into(),
         is_prefix: request.is_checked("prefix"),
         operation: request.number("operation")?.unwrap_or(Operation::Read as i8),
         allows: request.text("permission") != "deny",
@@ -110,15 +107,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             }
         }
     };
-    Reply::page(
-        "ACLs",
-        html! {
-            (head(request, &html::action(request, "Add an ACL", "/access/add-acl")))
-            (html::filter(request, "Principal or resource", &[], &html! {}))
-            @if acls.is_empty() { (html::empty("No ACL was found.")) }
-            @else { (html::table("ACLs", &["Principal", "Permission", "Operation", "Resource", "Host", "_Action"], &rows)) (pages) }
-        },
-    )
+    let body = html! {
+        (head(request, &html::action(request, "Add an ACL", "/access/add-acl")))
+        (html::filter(request, "Principal or resource", &[], &html! {}))
+        @if acls.is_empty() { (html::empty("No ACL was found.")) }
+        @else { (html::table("ACLs", &["Principal", "Permission", "Operation", "Resource", "Host", "_Action"], &rows)) (pages) }
+    };
+    Reply::page("ACLs", body)
 }
 
 /// Returns the inputs for a principal, an operation and a resource. `has_all` adds the operation All to the
@@ -126,12 +121,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 fn fields(request: &Request, has_all: bool) -> Markup {
     let options = |label, name, all: Vec<(i8, String)>| {
         let all: Vec<_> = all.into_iter().map(|(code, name)| (code.to_string(), name)).collect();
-        choice(
-            request,
-            label,
-            name,
-            &Vec::from_iter(all.iter().map(|(code, name)| (code.as_str(), name.as_str()))),
-        )
+        let all = Vec::from_iter(all.iter().map(|(code, name)| (code.as_str(), name.as_str())));
+        choice(request, label, name, &all)
     };
     let operations = Operation::ALL.map(|it| it as i8).into_iter().chain(has_all.then_some(ALL));
     html! {
@@ -152,20 +143,13 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
             request.client().acls(None).await?;
             let query = from_request(request)?;
             let authorizer = authorizer.load();
-            let host = request
-                .param_or("host", "127.0.0.1")
-                .trim()
-                .parse()
-                .map_err(|_| PageError::invalid("Enter an IP address as the host."))?;
+            let host = request.param_or("host", "127.0.0.1").trim().parse();
+            let host = host.map_err(|_| PageError::invalid("Enter an IP address as the host."))?;
             let operation =
                 Operation::ALL.into_iter().find(|it| *it as i8 == query.operation).unwrap_or(Operation::Read);
             let (kind, name) = query.principal.split_once(':').unwrap_or_default();
-            let verdict = authorizer.decide(
-                &Principal::new(kind, name),
-                host,
-                operation,
-                Resource { kind: query.kind, name: &query.name },
-            );
+            let resource = Resource { kind: query.kind, name: &query.name };
+            let verdict = authorizer.decide(&Principal::new(kind, name), host, operation, resource);
             let reason = match verdict.rule {
                 AuthorizationReason::SuperUser => "The setting super.users names this principal.".to_owned(),
                 AuthorizationReason::NotReady => "This node does not know all ACLs yet.".into(),
@@ -187,23 +171,21 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
                 }
             };
             let (tone, answer) = if verdict.allowed { (Tone::Good, "Yes.") } else { (Tone::Warn, "No.") };
-            html::alert(tone, &html! { strong { (answer) } " " (reason) })
+            html::alert(tone, html! { strong { (answer) } " " (reason) })
         }
     };
-    Reply::page(
-        "Check a permission",
-        html! {
-            (head(request, &html! {}))
-            (verdict)
-            @if request.shared.dependencies.authorizer.is_some() {
-                form.card.narrow action="/access/check" {
-                    (fields(request, false))
-                    (field("Host", "host", request.param_or("host", "127.0.0.1"), "The IP address of the client."))
-                    div.actions { button.primary { "May this user do that?" } }
-                }
+    let body = html! {
+        (head(request, &html! {}))
+        (verdict)
+        @if request.shared.dependencies.authorizer.is_some() {
+            form.card.narrow action="/access/check" {
+                (fields(request, false))
+                (field("Host", "host", request.param_or("host", "127.0.0.1"), "The IP address of the client."))
+                div.actions { button.primary { "May this user do that?" } }
             }
-        },
-    )
+        }
+    };
+    Reply::page("Check a permission", body)
 }
 
 pub(crate) async fn add(request: &Request) -> Result<Reply> {
@@ -222,15 +204,11 @@ pub(crate) async fn add(request: &Request) -> Result<Reply> {
         back: "/access".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            request
-                .param("principal")
-                .filter(|it| !it.is_empty())
-                .ok_or_else(|| PageError::invalid("Enter a principal."))?;
-            Ok(request.client().create_acls(vec![acl.creation()]).await?)
-        })
-        .await
+    let apply = async {
+        request.required_text("principal")?;
+        Ok(request.client().create_acls(vec![acl.creation()]).await?)
+    };
+    change.show_or_apply(request, apply).await
 }
 
 pub(crate) async fn remove(request: &Request) -> Result<Reply> {
@@ -249,11 +227,10 @@ pub(crate) async fn remove(request: &Request) -> Result<Reply> {
         back: "/access".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            (request.client().delete_acls(vec![acl.filter()]).await? > 0)
-                .then_some(())
-                .ok_or_else(|| PageError::missing("There is no such ACL. Look at the list again."))
-        })
-        .await
+    let apply = async {
+        (request.client().delete_acls(vec![acl.filter()]).await? > 0)
+            .then_some(())
+            .ok_or_else(|| PageError::missing("There is no such ACL. Look at the list again."))
+    };
+    change.show_or_apply(request, apply).await
 }

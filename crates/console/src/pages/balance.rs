@@ -96,7 +96,7 @@ pub(crate) fn progress(request: &Request) -> Markup {
     let program = request.command("cluster", &[]);
     if let Some((tone, text)) = &job.outcome {
         // Only the owner sees the result, because an error may name a topic that other users may not see.
-        return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (with_program(text, &program)) })) } };
+        return html! { @if job.owner == request.user { (html::alert(*tone, with_program(text, &program))) } };
     }
     let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
     let (copied, took_ms) = job.copied;
@@ -145,6 +145,7 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
     let mut subcommand = id.as_ref().map_or(vec!["balance"], |id| vec!["drain", id]);
     goals.keeps_racks = !(request.is_post && request.is_checked("fewer_racks"));
     subcommand.extend((!goals.keeps_racks).then_some("--allow-fewer-racks"));
+    subcommand.extend(["--throttle", throttle, "--disk-limit", limit]);
     let change = Change {
         title: title.clone(),
         action: "Start the moves",
@@ -161,38 +162,34 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
         },
         preview: html! {
             @if defers_plan { p #late role="status" { "The cluster is large, so " a href=(request.url_with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
-            @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
+            @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, why)) }
             @else { (preview(&planned, &request.command("cluster", &[]))) }
         },
-        command: request.command(
-            "cluster",
-            &[&subcommand[..], &["--throttle", throttle, "--disk-limit", limit]].concat(),
-        ),
+        command: request.command("cluster", &subcommand),
         confirm: id.clone(),
         success_message: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
         back: "/brokers".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            obstacle.map_or(Ok(()), |why| Err(PageError::invalid(why)))?;
-            if goals.keeps_racks && planned.fewer_racks.is_some() {
-                return Err(PageError::invalid(
-                    "Nothing was changed. Select \"Allow fewer racks\" to accept this plan.",
-                ));
-            }
-            percent.ok_or_else(|| PageError::invalid("Enter a disk limit from 1 to 100."))?;
-            let rate =
-                throttle.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|rate| *rate >= 1000);
-            if rate.is_none() && throttle != "none" {
-                return Err(PageError::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
-            }
-            // The job runs in the background, so check now with an empty reassignment request whether the
-            // user may move replicas at all.
-            request.client().reassign(&Default::default(), ottla_client::ReassignmentCheck::Invalid).await?;
-            spawn(request, title, goals, MoveLimits { throttle: rate, moves_per_broker: 4 }, planned)
-        })
-        .await
+    let apply = async {
+        obstacle.map_or(Ok(()), |why| Err(PageError::invalid(why)))?;
+        if goals.keeps_racks && planned.fewer_racks.is_some() {
+            return Err(PageError::invalid(
+                "Nothing was changed. Select \"Allow fewer racks\" to accept this plan.",
+            ));
+        }
+        percent.ok_or_else(|| PageError::invalid("Enter a disk limit from 1 to 100."))?;
+        let rate =
+            throttle.parse::<bytesize::ByteSize>().ok().map(|size| size.0).filter(|rate| *rate >= 1000);
+        if rate.is_none() && throttle != "none" {
+            return Err(PageError::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
+        }
+        // The job runs in the background, so check now with an empty reassignment request whether the
+        // user may move replicas at all.
+        request.client().reassign(&Default::default(), ottla_client::ReassignmentCheck::Invalid).await?;
+        spawn(request, title, goals, MoveLimits { throttle: rate, moves_per_broker: 4 }, planned)
+    };
+    change.show_or_apply(request, apply).await
 }
 
 /// Returns the plan and, if it cannot be executed, the reason.
@@ -204,10 +201,8 @@ async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option
     goals.failed_dirs = snapshot.cluster.brokers_with_offline_dirs();
     let planned = plan(&snapshot.cluster, goals);
     let obstacle = check_plan(&snapshot.cluster, &planned, goals).err();
-    Ok((
-        planned,
-        obstacle.map(|why| with_program(html::sentence(&why.to_string()), &request.command("cluster", &[]))),
-    ))
+    let program = request.command("cluster", &[]);
+    Ok((planned, obstacle.map(|why| with_program(html::sentence(&why.to_string()), &program))))
 }
 
 fn preview(plan: &Plan, program: &str) -> Markup {
@@ -220,12 +215,12 @@ fn preview(plan: &Plan, program: &str) -> Markup {
     };
     html! {
         @if let Some(racks) = &plan.fewer_racks {
-            (html::alert(Tone::Bad, &html! { strong { "The plan spreads replicas over fewer racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
+            (html::alert(Tone::Bad, html! { strong { "The plan spreads replicas over fewer racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
         }
         p { strong { @if plan.moves.is_empty() { "Nothing needs to move." } @else { "The plan has " (count(plan.moves.len(), "move")) ", and copies " (size(plan.bytes())) "." } } }
-        @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (with_program(problem, program)) })) }
-        @for id in &plan.without_rack { (html::alert(Tone::Warn, &html! { "Broker " (id) " has no broker.rack, so it counts as a separate rack." })) }
-        @for id in &plan.failed_dirs { (html::alert(Tone::Warn, &html! { "A log directory of broker " (id) " is offline. The plan abandons the replicas in it." })) }
+        @for problem in &plan.problems { (html::alert(Tone::Warn, with_program(problem, program))) }
+        @for id in &plan.without_rack { (html::alert(Tone::Warn, html! { "Broker " (id) " has no broker.rack, so it counts as a separate rack." })) }
+        @for id in &plan.failed_dirs { (html::alert(Tone::Warn, html! { "A log directory of broker " (id) " is offline. The plan abandons the replicas in it." })) }
         (html::table("Plan", &["Broker", "#Replicas", "#Leaders", "#On disks"], &rows))
     }
 }
@@ -253,23 +248,22 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, pla
         } else {
             ""
         };
-        let end = match (outcome, drained) {
-            (Ok(RunOutcome::Done(_)), Some(id)) => (
-                Tone::Good,
-                format!("Broker {id} has no replicas. Before you stop it, run: ottla cluster can-stop {id}"),
-            ),
-            (Ok(RunOutcome::Done(moves)), None) => {
-                (Tone::Good, format!("Finished {}.", count(moves, "move")))
-            }
-            (Ok(RunOutcome::Interrupted), _) => {
-                (Tone::Plain, format!("The moves were stopped. Finished ones stay.{cordon}"))
-            }
-            (Err(error), _) => (
-                Tone::Bad,
-                format!("The job is not complete. {}{cordon}", html::sentence(&error.to_string())),
-            ),
+        let tone = match outcome {
+            Ok(RunOutcome::Done(_)) => Tone::Good,
+            Ok(RunOutcome::Interrupted) => Tone::Plain,
+            Err(_) => Tone::Bad,
         };
-        reporter.with(|job| job.outcome = Some(end));
+        let text = match (outcome, drained) {
+            (Ok(RunOutcome::Done(_)), Some(id)) => {
+                format!("Broker {id} has no replicas. Before you stop it, run: ottla cluster can-stop {id}")
+            }
+            (Ok(RunOutcome::Done(moves)), None) => format!("Finished {}.", count(moves, "move")),
+            (Ok(RunOutcome::Interrupted), _) => {
+                format!("The moves were stopped. Finished ones stay.{cordon}")
+            }
+            (Err(why), _) => format!("The job is not complete. {}{cordon}", html::sentence(&why.to_string())),
+        };
+        reporter.with(|job| job.outcome = Some((tone, text)));
     });
     Ok(())
 }
@@ -285,12 +279,11 @@ pub(crate) async fn stop(request: &Request) -> Result<Reply> {
         back: "/brokers".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            let mut job = request.shared.job.lock();
-            let own = job.as_mut().filter(|job| job.outcome.is_none() && job.owner == request.user);
-            own.map(|job| job.stop_requested = true)
-                .ok_or_else(|| PageError::invalid("You have no running moves on this node."))
-        })
-        .await
+    let apply = async {
+        let mut job = request.shared.job.lock();
+        let own = job.as_mut().filter(|job| job.outcome.is_none() && job.owner == request.user);
+        own.map(|job| job.stop_requested = true)
+            .ok_or_else(|| PageError::invalid("You have no running moves on this node."))
+    };
+    change.show_or_apply(request, apply).await
 }

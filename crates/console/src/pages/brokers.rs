@@ -8,7 +8,7 @@ use ottla_client::Node;
 use ottla_diagnosis::{BrokerState, ClusterSnapshot, Diagnosis, QuorumState, disk_finding};
 use ottla_gatherer::{CLUSTER, controllers, gather};
 use ottla_report::{network::NodeView, section};
-use ottla_types::{CollectTree as _, NodeId};
+use ottla_types::NodeId;
 
 use super::{balance, findings};
 use crate::{
@@ -47,12 +47,10 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 /// Returns the load of each broker. Replicas and leaders are counted from the cluster metadata, whereas size
 /// and traffic come from the broker's own report.
 fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
-    let replica_counts = snapshot
-        .layout
-        .iter()
-        .flat_map(|layout| &layout.replica_counts)
-        .map(|&(id, replicas, leaders)| (id, Load { replicas, leaders, ..Load::default() }));
-    let mut loads: BTreeMap<NodeId, Load> = replica_counts.collect_tree();
+    let mut loads = BTreeMap::new();
+    for &(id, replicas, leaders) in snapshot.layout.iter().flat_map(|layout| &layout.replica_counts) {
+        loads.insert(id, Load { replicas, leaders, ..Load::default() });
+    }
     for (id, report) in &snapshot.reports {
         let load = loads.entry(*id).or_default();
         load.bytes = report.topics.iter().map(|topic| topic.bytes).sum();

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{ConfigScope, Resource, text};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
-use ottla_config::{Key, Scope, Unit, UpdateMode, java_trim, table, units};
+use ottla_config::{ConfigSource, Key, Scope, Unit, UpdateMode, java_trim, table, units};
 use ottla_gatherer::harm::{self, inherited, topic_key};
 use ottla_types::SharedSort as _;
 
@@ -25,12 +25,12 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Kafka's config source code for a dynamic value of one broker.
-const ONE_BROKER: i8 = 2;
-/// Kafka's config source code for a dynamic default of all brokers.
-const ALL_BROKERS: i8 = 3;
-/// Kafka's config source code for a built-in default.
-const DEFAULT: i8 = 5;
+const TOPIC: i8 = ConfigSource::DynamicTopic as i8;
+const GROUP: i8 = ConfigSource::Group as i8;
+const ONE_BROKER: i8 = ConfigSource::DynamicBroker as i8;
+const ALL_BROKERS: i8 = ConfigSource::DynamicDefaultBroker as i8;
+const FILE: i8 = ConfigSource::StaticBroker as i8;
+const DEFAULT: i8 = ConfigSource::Default as i8;
 
 /// The topic, group or broker whose settings a page shows.
 struct ConfigResource<'a> {
@@ -44,37 +44,23 @@ struct ConfigResource<'a> {
 
 pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let target = ConfigResource {
-        resource: Resource::new(ConfigScope::Topic, name),
-        scope: Scope::Topic,
-        noun: "topic",
-        // Kafka's DYNAMIC_TOPIC_CONFIG.
-        source: 1,
-    };
+    let resource = Resource::new(ConfigScope::Topic, name);
+    let target = ConfigResource { resource, scope: Scope::Topic, noun: "topic", source: TOPIC };
     show(request, &target, topics::heading_and_tabs(request, name)).await
 }
 
 pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let target = ConfigResource {
-        resource: Resource::new(ConfigScope::Group, id),
-        scope: Scope::Group,
-        noun: "group",
-        // Kafka's DYNAMIC_GROUP_CONFIG.
-        source: 8,
-    };
+    let resource = Resource::new(ConfigScope::Group, id);
+    let target = ConfigResource { resource, scope: Scope::Group, noun: "group", source: GROUP };
     show(request, &target, group::head(request, id)).await
 }
 
 pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
     let id = request.required::<i32>("broker")?.to_string();
     let head = html::heading(&format!("Settings of broker {id}"), &html! {});
-    let target = ConfigResource {
-        resource: Resource::new(ConfigScope::Broker, id),
-        scope: Scope::Broker,
-        noun: "broker",
-        source: ONE_BROKER,
-    };
+    let resource = Resource::new(ConfigScope::Broker, id);
+    let target = ConfigResource { resource, scope: Scope::Broker, noun: "broker", source: ONE_BROKER };
     show(request, &target, head).await
 }
 
@@ -103,12 +89,9 @@ async fn show(request: &Request, target: &ConfigResource<'_>, head: Markup) -> R
     add_ottla_keys(&mut entries, target.scope);
     if let Some(key) = request.param("key") {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key);
-        return change(
-            request,
-            target,
-            entry.ok_or_else(|| PageError::missing("There is no such key. Choose one from the list."))?,
-        )
-        .await;
+        let entry =
+            entry.ok_or_else(|| PageError::missing("There is no such key. Choose one from the list."));
+        return change(request, target, entry?).await;
     }
     let matches = html::matcher(request);
     entries.retain(|entry| matches(&entry.name) || target.key(entry).is_some_and(|key| matches(key.doc)));
@@ -132,15 +115,13 @@ async fn show(request: &Request, target: &ConfigResource<'_>, head: Markup) -> R
             }
         }
     };
-    Reply::page(
-        format!("Settings of {} {}", target.noun, target.resource.name),
-        html! {
-            (head)
-            (html::filter(request, "Name or description", &[target.noun], &html! {}))
-            @if entries.is_empty() { (html::empty("No key matches the search.")) }
-            @else { (html::table("Settings", &["Key", "Value", "Source"], &rows)) (pages) }
-        },
-    )
+    let body = html! {
+        (head)
+        (html::filter(request, "Name or description", &[target.noun], &html! {}))
+        @if entries.is_empty() { (html::empty("No key matches the search.")) }
+        @else { (html::table("Settings", &["Key", "Value", "Source"], &rows)) (pages) }
+    };
+    Reply::page(format!("Settings of {} {}", target.noun, target.resource.name), body)
 }
 
 /// Adds the settings that Kafka does not have, because DescribeConfigs only returns them once they are set.
@@ -160,8 +141,7 @@ fn source(entry: &Entry, target: &ConfigResource<'_>) -> Markup {
         own if own == target.source => html::badge(Tone::Good, "set here"),
         ONE_BROKER => html::badge(Tone::Plain, "broker"),
         ALL_BROKERS => html::badge(Tone::Plain, "all brokers"),
-        // Kafka's STATIC_BROKER_CONFIG.
-        4 => html::badge(Tone::Plain, "broker's file"),
+        FILE => html::badge(Tone::Plain, "broker's file"),
         _ => html! { span.hint { "default" } },
     }
 }
@@ -196,7 +176,7 @@ async fn change(request: &Request, target: &ConfigResource<'_>, entry: &Entry) -
             @else if let Some(new) = units::with_unit(name, displayed_value) { p { "New value: " strong { (new) } } }
             @if old.contains(&None) && !harms.is_empty() { p { "The current value of a broker is unknown. The change may have this effect:" } }
             @if needs_preview(request, confirm) { @for one in &harms {
-                (html::harm(&html! { strong { (one.effect()) } " " (one.amount(request.client(), &resource, key, request.now()).await) }))
+                (html::alert(Tone::Warn, html! { strong { (one.effect()) } " " (one.amount(request.client(), &resource, key, request.now()).await) }))
             } }
         },
         command: command(request, target, for_all, name, (!removes).then_some(displayed_value)),
@@ -277,9 +257,6 @@ fn help(key: &Key) -> String {
         ("Valid", key.valid_values()),
         ("Default", units::with_unit(key.name, default).unwrap_or(default.into())),
     ];
-    parts
-        .iter()
-        .filter(|(_, text)| !text.is_empty())
-        .map(|(name, text)| format!("{name}: {text}. "))
-        .collect()
+    let known = parts.iter().filter(|(_, text)| !text.is_empty());
+    known.map(|(name, text)| format!("{name}: {text}. ")).collect()
 }

@@ -58,8 +58,7 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         left.extend((!offsets.is_empty()).then_some((partition, offsets)));
     }
     // A search may have missed a record that could not be decoded.
-    let may_miss =
-        !filter.matches_everything() && decoder.as_ref().is_some_and(|it| !it.decode_errors().is_empty());
+    let may_miss = !filter.matches_everything() && !Decoder::decode_errors(decoder.as_ref()).await.is_empty();
     let is_complete = left.is_empty() && !file.has_omissions && !may_miss;
     let mut bytes = file.finish();
     let name = format!("{}{}.jsonl", request.text("topic"), if is_complete { "" } else { "-incomplete" });

@@ -27,7 +27,7 @@ pub(crate) fn badge(finding: &Finding) -> Markup {
 pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Option<&str>) -> Markup {
     html! {
         @for finding in findings {
-            (html::alert(tone(finding.severity), &html! {
+            (html::alert(tone(finding.severity), html! {
                 strong { (finding.evidence) } " " (finding.remedy)
                 @if let Some((text, url)) = finding.action.as_ref().and_then(|action| link(request, action, skipping_group)) {
                     " " a href=(url) { (text) }
@@ -41,7 +41,7 @@ pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Optio
 pub(crate) fn of_group(group: &GroupDiagnosis) -> Markup {
     let Finding { severity, kind, evidence, remedy, .. } = group.verdict();
     let text = html! { strong { "Group " (html::group_link(&group.id)) ": " (kind) "." } " " (evidence) " " (remedy) };
-    html::alert(tone(*severity), &text)
+    html::alert(tone(*severity), text)
 }
 
 /// Returns the URL of a record's page. If `skipping_group` names a group, that page offers to let the group

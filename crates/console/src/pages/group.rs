@@ -26,7 +26,7 @@ pub(crate) fn head(request: &Request, id: &str) -> Markup {
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let details = GroupDetails::gather_with(request.client(), id, ottla_report::section::SAMPLES).await?;
+    let details = GroupDetails::gather(request.client(), id, ottla_report::section::SAMPLES).await?;
     let group = &details.diagnosis;
     let (page_range, pages) = html::paginate(request, details.positions.len());
     // A share group cannot skip a single record.
@@ -85,6 +85,6 @@ fn members(details: &GroupDetails) -> Markup {
     html! {
         @if details.members.is_empty() { (html::empty("No member reads a partition.")) }
         @else { (html::table("Members", &["Client", "Host", "Partitions"], &rows)) }
-        @if details.members.len() > ROWS { p.hint { "These are the first " (ROWS) ". " code { (details.tool()) } " lists all." } }
+        @if details.members.len() > ROWS { p.hint { "These are the first " (ROWS) ". " code { "ottla group describe" } " lists all." } }
     }
 }

@@ -21,48 +21,41 @@ fn page_of(id: &str) -> String {
 pub(crate) async fn reset(request: &Request) -> Result<Reply> {
     let client = request.client();
     let id = request.text("group");
-    let details = GroupDetails::gather(client, id).await?;
+    let details = GroupDetails::gather(client, id, 0).await?;
     let plan = plan(request, &details).await;
     let topics = BTreeSet::from_iter(details.positions.iter().map(|position| &*position.partition.topic));
-    let topics: Vec<_> = [("", "All topics of the group")]
-        .into_iter()
-        .chain(topics.into_iter().map(|name| (name, name)))
-        .collect();
+    let mut choices = vec![("", "All topics of the group")];
+    choices.extend(topics.into_iter().map(|name| (name, name)));
     let targets = [
         ("earliest", "The oldest record"),
         ("latest", "The end: skip all records"),
         ("time", "A time"),
         ("offset", "An offset"),
     ];
+    let partitions = count(plan.as_ref().map_or(0, BTreeMap::len), "partition");
     let change = Change {
         title: format!("Reset the offsets of {id}"),
         action: "Reset offsets",
         fields: html! {
             @if details.listed.members > 0 {
-                (html::alert(Tone::Warn, &html! { "The group has " (count(details.listed.members, "member")) ". A reset needs a group without members." }))
+                (html::alert(Tone::Warn, html! { "The group has " (count(details.listed.members, "member")) ". A reset needs a group without members." }))
             }
-            (html::choice(request, "Topic", "topic", &topics))
-            // The tool for share groups has no option for a partition or an offset.
-            @if !details.is_share_group() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
-            (html::choice(request, "Continue at", "to", &targets[..if details.is_share_group() { 3 } else { 4 }]))
+            (html::choice(request, "Topic", "topic", &choices))
+            (html::field("Partition", "partition", request.text("partition"), "Empty for all."))
+            (html::choice(request, "Continue at", "to", &targets))
             (html::field("Time or offset", "at", request.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
         },
-        preview: plan.as_ref().map_or_else(
-            |error| html::alert(Tone::Warn, &html! { (error.text) }),
-            |plan| preview(&details, plan),
-        ),
-        command: command(request, &details, plan.as_ref().unwrap_or(&BTreeMap::new())),
+        preview: plan
+            .as_ref()
+            .map_or_else(|error| html::alert(Tone::Warn, &error.text), |plan| preview(&details, plan)),
+        command: command(request, plan.as_ref().unwrap_or(&BTreeMap::new())),
         confirm: Some(id.into()),
-        success_message: format!(
-            "The group {id} has new offsets in {}.",
-            count(plan.as_ref().map_or(0, BTreeMap::len), "partition")
-        ),
+        success_message: format!("The group {id} has new offsets in {partitions}."),
         back: page_of(id),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async { Ok(group::reset_offsets(client, &details.listed, &plan?).await?) })
-        .await
+    let apply = async { Ok(group::reset_offsets(client, &details.listed, &plan?).await?) };
+    change.show_or_apply(request, apply).await
 }
 
 /// Returns the new offset of each selected partition, clamped to the partition's offset range.
@@ -86,11 +79,7 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
         "earliest" => OffsetTarget::Start,
         "latest" => OffsetTarget::End,
         "time" => OffsetTarget::Time(html::parse_timestamp(request.text("at"))?),
-        _ => {
-            let offset = request.text("at").replace(',', "").trim().parse::<u64>();
-            let offset = offset.map_err(|_| PageError::invalid("Enter an offset."))?;
-            OffsetTarget::Offset(offset.try_into().unwrap_or(i64::MAX))
-        }
+        _ => OffsetTarget::Offset(html::parse_offset(request.text("at"))?),
     };
     // A leader that has not answered before is not asked again, so that the page does not wait twice.
     let leader = |it: &&Position| (it.partition.clone(), if it.offsets.is_some() { it.leader } else { -1 });
@@ -127,39 +116,34 @@ fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Mark
     }
 }
 
-fn command(request: &Request, details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> String {
+fn command(request: &Request, plan: &BTreeMap<TopicPartition, i64>) -> String {
     let at = request.text("at").replace(',', "");
+    let time = html::parse_timestamp(&at).map_or("TIME".into(), html::format_timestamp_ms);
+    let topics = Vec::from_iter(by_topic(plan.keys()).into_keys().map(|name| format!("--topic={name}")));
+    let mut words = vec!["reset-offsets", "--yes"];
+    words.extend(topics.iter().map(String::as_str));
     let partition = request.text("partition").trim();
-    let time = html::parse_timestamp(&at)
-        .map_or("TIME".into(), |ms| html::format_timestamp_ms(ms).replace(' ', "T"));
-    let topics = by_topic(plan.keys())
-        .into_keys()
-        .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
-    let topics: Vec<String> = topics.collect();
-    let option = topic_option(details);
-    let mut words = vec!["--reset-offsets", "--group", &details.listed.id];
-    words.extend(topics.iter().flat_map(|topic| [option, topic]));
-    if topics.is_empty() {
-        words.extend([option, "TOPIC"]);
+    if !partition.is_empty() {
+        words.extend(["--partition", partition]);
     }
     match request.param_or("to", "earliest") {
-        "earliest" => words.push("--to-earliest"),
-        "latest" => words.push("--to-latest"),
-        "time" => words.extend(["--to-datetime", &time]),
+        "earliest" => words.push("--to-start"),
+        "latest" => words.push("--to-end"),
+        "time" => words.extend(["--to-time", &time]),
         _ => words.extend(["--to-offset", at.trim()]),
     }
-    request.command(details.tool(), &[&words[..], &["--execute"]].concat())
+    request.command_on("group", &words, &[request.text("group")])
 }
 
 pub(crate) async fn delete(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let details = GroupDetails::gather(request.client(), id).await?;
+    let details = GroupDetails::gather(request.client(), id, 0).await?;
     let change = Change {
         title: format!("Delete {id}"),
         action: "Delete group",
         fields: html! { p { "This deletes the group with its offsets in " (count(details.positions.len(), "partition")) ". It must have no members. The records stay." } },
         preview: lost_positions(details.positions.iter()),
-        command: request.command(details.tool(), &["--delete", "--group", id]),
+        command: request.command_on("group", &["delete", "--yes"], &[id]),
         confirm: Some(id.into()),
         success_message: format!("Deleted the group {id}."),
         back: page_of(id),
@@ -173,7 +157,7 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
     let client = request.client();
     let id = request.text("group");
     let topic = request.text("topic");
-    let details = GroupDetails::gather(client, id).await?;
+    let details = GroupDetails::gather(client, id, 0).await?;
     let positions = details.positions.iter().filter(|position| *position.partition.topic == *topic);
     let partitions: Vec<_> = positions.clone().map(|position| position.partition.clone()).collect();
     if partitions.is_empty() {
@@ -184,8 +168,11 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
         action: "Delete offsets",
         fields: html! { p { "No member may be reading this topic. The records and the group's other offsets stay." } },
         preview: lost_positions(positions),
-        command: request
-            .command(details.tool(), &["--delete-offsets", "--group", id, topic_option(&details), topic]),
+        command: request.command_on(
+            "group",
+            &["delete-offsets", "--yes", &format!("--topic={topic}")],
+            &[id],
+        ),
         confirm: Some(id.into()),
         success_message: format!("Deleted the offsets of the group {id} in {topic}."),
         back: html::url("/topics/groups", &[("topic", topic)]),
@@ -195,11 +182,10 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
     change.show_or_apply(request, delete).await
 }
 
-fn topic_option(details: &GroupDetails) -> &'static str {
-    if details.listed.kind == "streams" { "--input-topic" } else { "--topic" }
-}
-
 /// Describes how many records a group would reprocess or skip if it lost these offsets.
 fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
-    html::harm(&html! { strong { "The group loses its progress." } " " (group::lost_progress(positions)) })
+    html::alert(
+        Tone::Warn,
+        html! { strong { "The group loses its progress." } " " (group::lost_progress(positions)) },
+    )
 }

@@ -31,9 +31,9 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
     let body = html! {
         div.login {
             h1 { "Log in" }
-            @if let Some(error) = &error { (html::alert(Tone::Bad, &html! { (error.text) })) }
+            @if let Some(error) = &error { (html::alert(Tone::Bad, &error.text)) }
             @if let Err(why) = authenticator.auth_methods() {
-                (html::alert(Tone::Warn, &html! { "No user can log in on this node. " (why) }))
+                (html::alert(Tone::Warn, html! { "No user can log in on this node. " (why) }))
             } @else if !authenticator.password_listeners(&request.remote).is_empty() {
                 form.card method="post" action=(request.url()) {
                     input type="hidden" name="token" value=(request.token);
@@ -50,11 +50,8 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
             }
         }
     };
-    Ok(Reply::Page {
-        status: error.map_or(StatusCode::OK, |error| error.status),
-        title: "Log in".into(),
-        body,
-    })
+    let status = error.map_or(StatusCode::OK, |error| error.status);
+    Ok(Reply::Page { status, title: "Log in".into(), body })
 }
 
 /// Checks the password if the request is a login attempt, and stores the result in `request.login`. This runs
@@ -70,13 +67,9 @@ pub(crate) async fn attempt(request: &mut Request, priority_token: &str) {
     let name = request.text("user").to_owned();
     let password = request.text("password").to_owned();
     let forbidden = |text: &str| Err(PageError { status: StatusCode::FORBIDDEN, text: text.into() });
-    request.login = Some(
-        match dependencies
-            .authenticator
-            .clone()
-            .authenticate(&request.remote, priority_token, name, password)
-            .await
-        {
+    let authenticator = dependencies.authenticator.clone();
+    request.login =
+        Some(match authenticator.authenticate(&request.remote, priority_token, name, password).await {
             Ok(login) => {
                 info!("{:?} has logged in to the console from {from}", login.user.as_str());
                 let id: String = (0..4).map(|_| format!("{:016x}", (dependencies.random)())).collect();
@@ -94,8 +87,7 @@ pub(crate) async fn attempt(request: &mut Request, priority_token: &str) {
                 Err(PageError::busy("Too many logins with this name have failed. Wait a minute."))
             }
             Err(AuthError::NoPasswords) => forbidden("The password was not checked."),
-        },
-    );
+        });
 }
 
 pub(crate) async fn log_out(request: &Request) -> Result<Reply> {

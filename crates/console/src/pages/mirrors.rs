@@ -41,7 +41,7 @@ fn source(mirror: &Status) -> Markup {
     html! {
         p { "The source of " strong { (mirror.name) } " is cluster " (mirror.cluster_id) " at " (mirror.servers) "." }
         @for note in mirror.notes.iter().take(ROWS) {
-            (html::alert(if note.is_error { Tone::Bad } else { Tone::Plain }, &html! { (note.text) }))
+            (html::alert(if note.is_error { Tone::Bad } else { Tone::Plain }, &note.text))
         }
     }
 }

@@ -63,7 +63,7 @@ fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
     let further = diagnosis.troubled().skip(SHOWN_GROUPS).count();
     html! {
         @if diagnosis.is_healthy() {
-            (html::alert(Tone::Good, &html! {
+            (html::alert(Tone::Good, html! {
                 strong { "The cluster is healthy." } " All brokers run, and all replicas are in sync."
                 @if noted > 0 { " There are notes on " a href="/groups" { (count(noted, "group")) } "." }
             }))
@@ -71,7 +71,7 @@ fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
         (findings::all(request, problems, None))
         @for group in diagnosis.troubled().take(SHOWN_GROUPS) { (findings::of_group(group)) }
         @if further > 0 {
-            (html::alert(Tone::Warn, &html! { "The list has " a href="/groups" { (count(further, "more group")) } " with a problem." }))
+            (html::alert(Tone::Warn, html! { "The list has " a href="/groups" { (count(further, "more group")) } " with a problem." }))
         }
         (findings::all(request, notes, None))
     }

@@ -30,11 +30,9 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let entries = request.client().quotas(None).await;
     let mut quotas = Vec::new();
     for entry in entries.iter().flatten() {
-        let entity: Vec<_> = entry
-            .entity
-            .iter()
-            .map(|it| (it.entity_type.as_str(), it.entity_name.as_deref().unwrap_or(DEFAULT)))
-            .collect();
+        let parts = entry.entity.iter();
+        let entity =
+            Vec::from_iter(parts.map(|it| (&*it.entity_type, it.entity_name.as_deref().unwrap_or(DEFAULT))));
         quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
     }
     quotas.shared_sort_by(Ord::cmp);
@@ -50,15 +48,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             }
         }
     };
-    Reply::page(
-        "Quotas",
-        html! {
-            (head(request, &html::action(request, "Add a quota", "/access/set-quota")))
-            @if let Err(error) = &entries { (html::empty(&PageError::from(error.clone()).text)) }
-            @else if quotas.is_empty() { (html::empty("There are no quotas, so no client is slowed down.")) }
-            @else { (html::table("Quotas", &["Applies to", "Limit on each broker", "#Value", "_Action"], &rows)) (pages) }
-        },
-    )
+    let body = html! {
+        (head(request, &html::action(request, "Add a quota", "/access/set-quota")))
+        @if let Err(error) = &entries { (html::empty(&PageError::from(error.clone()).text)) }
+        @else if quotas.is_empty() { (html::empty("There are no quotas, so no client is slowed down.")) }
+        @else { (html::table("Quotas", &["Applies to", "Limit on each broker", "#Value", "_Action"], &rows)) (pages) }
+    };
+    Reply::page("Quotas", body)
 }
 
 pub(crate) async fn set(request: &Request) -> Result<Reply> {
@@ -95,19 +91,17 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
         back: "/access/quotas".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            let part = |(kind, name): &(&(&str, &str, &str), &str)| {
-                EntityData::default()
-                    .with_entity_type(text(kind.0))
-                    .with_entity_name((*name != DEFAULT).then(|| text(name)))
-            };
-            let value = if removes { Ok(0.0) } else { plain?.parse() };
-            let value = value.map_err(|_| PageError::invalid("Enter a number as the value."))?;
-            let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
-            let entry =
-                EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);
-            Ok(request.client().alter_quotas(entry).await?)
-        })
-        .await
+    let apply = async {
+        let part = |(kind, name): &(&(&str, &str, &str), &str)| {
+            EntityData::default()
+                .with_entity_type(text(kind.0))
+                .with_entity_name((*name != DEFAULT).then(|| text(name)))
+        };
+        let value = if removes { Ok(0.0) } else { plain?.parse() };
+        let value = value.map_err(|_| PageError::invalid("Enter a number as the value."))?;
+        let step = OpData::default().with_key(text(key)).with_value(value).with_remove(removes);
+        let entry = EntryData::default().with_entity(entity.iter().map(part).collect()).with_ops(vec![step]);
+        Ok(request.client().alter_quotas(entry).await?)
+    };
+    change.show_or_apply(request, apply).await
 }

@@ -44,10 +44,8 @@ pub(super) async fn source_in<'a>(
 /// returns only the key, value and headers, for expanding a row of the list.
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let decoder = Decoder::of(request);
-    let source = PartitionSource {
-        decoder: decoder.as_ref(),
-        ..source(request, request.required("partition")?).await?
-    };
+    let source = source(request, request.required("partition")?).await?;
+    let source = PartitionSource { decoder: decoder.as_ref(), ..source };
     let requested_offset = request.required("offset")?;
     let found = source.next(requested_offset, |record, outcome| {
         let page = Page { source, record };
@@ -101,7 +99,7 @@ impl Page<'_> {
         let body = html! {
             (html::heading(&title, &self.actions(origin.is_some())))
             @if self.record.offset != requested_offset {
-                (html::alert(Tone::Plain, &html! { "Offset " (requested_offset) " is a marker, or was compacted. This is the next record." }))
+                (html::alert(Tone::Plain, html! { "Offset " (requested_offset) " is a marker, or was compacted. This is the next record." }))
             }
             p {
                 "Topic " (html::topic_link(topic)) " · " (html::format_timestamp_ms(self.record.timestamp)) " UTC " (outcome_badge(outcome))
@@ -153,10 +151,8 @@ impl Page<'_> {
     fn decoded(&self, part: KeyOrValue) -> (Option<String>, Markup) {
         let Some(data) = part.envelope(self.record) else { return (None, html! {}) };
         let Some(decoder) = self.source.decoder else {
-            return (
-                None,
-                html! { p.hint { "These bytes may have the schema " (data.id) ". " (NO_REGISTRY) } },
-            );
+            let hint = html! { p.hint { "These bytes may have the schema " (data.id) ". " (NO_REGISTRY) } };
+            return (None, hint);
         };
         let link = schema_link(data.id, part, self.source.topic);
         match decoder.decode(part, &data) {
@@ -164,12 +160,13 @@ impl Page<'_> {
                 let hint = html! {
                     p.hint { (link) @if let Some(name) = message { " · message " (name) } }
                     @if let Some(reason) = decoder.mismatch(part, data.id, &json) {
-                        (html::alert(Tone::Warn, &html! { (reason) }))
+                        (html::alert(Tone::Warn, &reason))
                     }
                 };
                 (Some(json), hint)
             }
-            Err(reason) => (None, html::alert(Tone::Warn, &html! { "Not decoded. " (reason) " " (link) })),
+            // Any binary data can begin like a schema's id, so this is no warning.
+            Err(reason) => (None, html! { p.hint { "Not decoded. " (reason) " " (link) } }),
         }
     }
 

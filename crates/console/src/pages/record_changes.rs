@@ -26,7 +26,7 @@ use super::{record, topic_changes::TIMEOUT_MS};
 use crate::{
     change::{Change, MAX_COMMAND},
     cluster,
-    html::{self, Tone, field, quoted},
+    html::{self, Tone, field},
     records::{Decoder, PartitionSource, show::Preview},
     registry::{self, Registry},
     request::{PageError, Reply, Request, Result},
@@ -39,19 +39,19 @@ const MAX_HEADERS: usize = 1000;
 /// Maximum bytes of a text that the form lets the user edit. A longer one is copied unchanged.
 const MAX_EDITED: usize = 64 << 10;
 
+const NO_COMMAND: &str =
+    "# For a long or binary record, or one with a schema, see ottla topic produce --help.";
+
 /// Shows the form for a record, and produces it. The form starts empty, or with the record that the parameter
 /// `copy` names. A tombstone must be confirmed if the topic may be compacted.
 pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let name = request.param_or("to", request.text("topic")).trim();
     let decoder = Decoder::of(request);
     let registry = decoder.as_ref().map(|decoder| &decoder.registry);
+    let empty = OwnedRecord { value: Some(Vec::new()), ..OwnedRecord::default() };
     let (mut record, mut initial_values, original_partition) = match request.param("copy") {
         Some(position) => original(request, position, decoder.as_ref()).await?,
-        None => (
-            OwnedRecord { key: None, value: Some(Vec::new()), headers: Vec::new() },
-            Default::default(),
-            None,
-        ),
+        None => (empty, Default::default(), None),
     };
     if let Some(registry) = registry {
         for (part, initial) in KeyOrValue::BOTH.into_iter().zip(&mut initial_values) {
@@ -71,6 +71,8 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     // partitioner.
     let original_partition =
         if record.key == original_key && name == request.text("topic") { original_partition } else { None };
+    let partition = request.number("partition").map(|chosen| chosen.or(original_partition));
+    let command = command(request, name, partition.clone().unwrap_or_default(), &record);
     let deletes = record.value.is_none() && may_compact(request, name).await;
     let change = Change {
         title: match request.param("copy") {
@@ -80,13 +82,10 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
         action: "Write record",
         fields,
         preview: html! { @if deletes {
-            (html::harm(&html! { "Compaction will delete all earlier records with the key " (Preview::of(record.key.as_deref())) " in " (name) "." }))
+            (html::alert(Tone::Warn, html! { "Compaction will delete all earlier records with the key " (Preview::of(record.key.as_deref())) " in " (name) "." }))
         }
-        @if let (Err(error), Some(_)) = (&encoded, request.param("preview")) { (html::alert(Tone::Warn, &html! { (error.text) })) } },
-        command: match encoded.is_ok() && is_typed {
-            true => command(request, name, &record),
-            false => "# To write with a schema, use ottla topic produce --schema.".into(),
-        },
+        @if let (Err(error), Some(_)) = (&encoded, request.param("preview")) { (html::alert(Tone::Warn, &error.text)) } },
+        command: (encoded.is_ok() && is_typed).then_some(command).flatten().unwrap_or(NO_COMMAND.into()),
         confirm: Some(name.into()),
         is_harmless: !deletes,
         success_message: format!("Wrote a record to the topic {name}."),
@@ -95,7 +94,7 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     };
     let apply = async {
         encoded?;
-        send(request, name, request.number("partition")?.or(original_partition), &record).await
+        send(request, name, partition?, &record).await
     };
     change.show_or_apply(request, apply).await
 }
@@ -182,12 +181,11 @@ fn editable(bytes: &[u8]) -> Option<&str> {
 }
 
 fn editable_headers(headers: &OwnedHeaders) -> Option<String> {
-    let lines = headers
-        .iter()
-        .map(|(key, value)| Some(format!("{}: {}\n", editable(key)?, editable(value.as_ref()?)?)));
-    lines
-        .collect::<Option<String>>()
-        .filter(|text| text.len() <= MAX_EDITED && parse_headers(text) == *headers)
+    let line = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
+        Some(format!("{}: {}\n", editable(key)?, editable(value.as_ref()?)?))
+    };
+    let text: String = headers.iter().map(line).collect::<Option<_>>()?;
+    (text.len() <= MAX_EDITED && parse_headers(&text) == *headers).then_some(text)
 }
 
 /// Returns the form's inputs. A key, value or header list that would not survive a round trip through the
@@ -227,7 +225,7 @@ fn fields(
         (schema(KeyOrValue::Value, value))
         (html::check_box_with("No value: a tombstone, which deletes the key in a compacted topic", "tombstone", is_tombstone))
         (input("Headers", "headers", editable_headers(&original.headers).as_deref(), 2, "name: value"))
-        (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as the Java client does. The command always does that."))
+        (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as the Java client does."))
         @if request.param("copy").is_some() { p.hint { "With its old topic and key, a copy stays in its partition." } }
     }
 }
@@ -239,45 +237,24 @@ async fn may_compact(request: &Request, topic: &str) -> bool {
     configs.first().and_then(|config| config.value("cleanup.policy")).is_none_or(|it| it.contains("compact"))
 }
 
-/// Returns the command that writes a record. The console producer reads a line of text, with tabs between
-/// its parts.
-fn command(request: &Request, topic: &str, record: &OwnedRecord) -> String {
+/// Returns the command that writes a record, unless the record is binary or too long for a command line.
+fn command(request: &Request, topic: &str, partition: Option<i32>, record: &OwnedRecord) -> Option<String> {
     if record.size() > MAX_COMMAND {
-        return "# The record is too long for a command line. Use a client.".into();
+        return None;
     }
-    let text = |bytes: Option<&[u8]>, separators: &[char]| match bytes {
-        None => Some("NULL".to_owned()),
-        Some(bytes) => as_text(bytes, false)
-            .filter(|it| !it.contains(separators) && !it.contains(['\n', '\r']))
-            .map(Into::into),
-    };
-    let header = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
-        Some(format!("{}:{}", text(Some(key), &['\t', ',', ':'])?, text(value.as_deref(), &['\t', ','])?))
-    };
-    let mut parts = Vec::new();
-    let mut words = vec!["--topic", topic];
-    if !record.headers.is_empty() {
-        parts.push(record.headers.iter().map(header).collect::<Option<Vec<_>>>().map(|all| all.join(",")));
-        words.extend(["--reader-property", "parse.headers=true"]);
+    let text = |bytes| as_text(bytes, false);
+    let mut options = vec!["produce".to_owned()];
+    if let Some(key) = &record.key {
+        options.push(format!("--key={}", text(key)?));
     }
-    if record.key.is_some() {
-        parts.push(text(record.key.as_deref(), &['\t']));
-        words.extend(["--reader-property", "parse.key=true"]);
+    for (key, value) in &record.headers {
+        let key = text(key).filter(|key| !key.contains('='))?;
+        options.push(format!("--header={key}={}", text(value.as_ref()?)?));
     }
-    parts.push(text(record.value.as_deref(), &[]));
-    if record.value.is_none() || record.headers.iter().any(|(_, value)| value.is_none()) {
-        words.extend(["--reader-property", "null.marker=NULL"]);
-    }
-    let Some(parts) = parts.into_iter().collect::<Option<Vec<String>>>() else {
-        return "# For line breaks, binary values or a schema, see ottla topic produce --help.".into();
-    };
-    let format = vec!["%s"; parts.len()].join(r"\t");
-    let parts = parts.iter().map(|part| quoted(part)).collect::<Vec<_>>();
-    format!(
-        r"printf '{format}\n' {} | {}",
-        parts.join(" "),
-        request.command("kafka-console-producer", &words)
-    )
+    options.extend(partition.map(|index| format!("--partition={index}")));
+    options.extend(record.value.is_none().then(|| "--tombstone".into()));
+    let value = text(record.value.as_deref().unwrap_or_default())?;
+    Some(request.command_on("topic", &Vec::from_iter(options.iter().map(String::as_str)), &[topic, value]))
 }
 
 /// Produces a record to `partition`, or else to the partition of its key, or to a random one if it has no

@@ -67,20 +67,10 @@ pub(super) async fn select_partitions<'a>(
             )));
         }
     }
-    let spans = cluster::ranges(client, &leaders).await.into_iter().filter_map(|(at, range)| {
-        Some((
-            at.partition,
-            (
-                PartitionSource {
-                    request,
-                    topic,
-                    partition: at.partition,
-                    leader: *leaders.get(&at)?,
-                    decoder,
-                },
-                range,
-            ),
-        ))
+    let spans = cluster::ranges(client, &leaders).await.into_iter().map(|(at, range)| {
+        let source =
+            PartitionSource { request, topic, partition: at.partition, leader: leaders[&at], decoder };
+        (at.partition, (source, range))
     });
     Ok(SelectedPartitions { spans: spans.collect_tree(), leaders })
 }
@@ -111,21 +101,10 @@ pub(super) async fn select_offsets(
         |start: i64| partitions.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
     Ok(match (request.param("cursor"), request.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
-        (_, "offset") => from(
-            request
-                .text("at")
-                .replace(',', "")
-                .trim()
-                .parse()
-                .map_err(|_| PageError::invalid("Enter an offset."))?,
-        ),
+        (_, "offset") => from(html::parse_offset(request.text("at"))?),
         (_, "time") => {
-            let starts = cluster::offsets(
-                request.client(),
-                &partitions.leaders,
-                OffsetSpec(html::parse_timestamp(request.text("at"))?),
-            )
-            .await;
+            let time = OffsetSpec(html::parse_timestamp(request.text("at"))?);
+            let starts = cluster::offsets(request.client(), &partitions.leaders, time).await;
             let is_missing = |at: &&TopicPartition| {
                 partitions.spans.contains_key(&at.partition) && !starts.contains_key(at)
             };
@@ -134,11 +113,8 @@ pub(super) async fn select_offsets(
                     "The leader of {at} has not found that time yet. Try again."
                 )));
             }
-            starts
-                .into_iter()
-                .filter(|(_, start)| *start >= 0)
-                .map(|(at, start)| (at.partition, start..i64::MAX))
-                .collect()
+            let found = starts.into_iter().filter(|(_, start)| *start >= 0);
+            found.map(|(at, start)| (at.partition, start..i64::MAX)).collect()
         }
         _ => from(0),
     })
@@ -159,18 +135,15 @@ pub(super) fn readers<'a>(
 }
 
 fn offsets_left(readers: &[Reader<'_>]) -> i64 {
-    readers
-        .iter()
-        .map(Reader::remaining_offsets)
-        .map(|left| (left.end - left.start).max(0))
-        .fold(0, i64::saturating_add)
+    let left = readers.iter().map(Reader::remaining_offsets);
+    left.map(|left| (left.end - left.start).max(0)).fold(0, i64::saturating_add)
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let (status, content) = match results(request).await {
         Ok(content) => (Default::default(), content),
-        Err(error) => (error.status, html::alert(Tone::Bad, &html! { (error.text) })),
+        Err(error) => (error.status, html::alert(Tone::Bad, &error.text)),
     };
     let starts = [
         ("newest", "Newest first"),
@@ -212,7 +185,7 @@ async fn results(request: &Request) -> Result<Markup> {
         true => records::search(request, &mut readers, &filter).await?,
         false => records::browse(request, &mut readers, &filter).await,
     };
-    let warnings = read_warnings(&partitions, &readers, decoder.as_ref())?;
+    let warnings = read_warnings(&partitions, &readers, decoder.as_ref()).await?;
     // Partitions that cannot be read right now stay in the cursor, but move to its end.
     readers.retain(|reader| !reader.remaining_offsets().is_empty());
     readers.shared_sort_by_key(|reader| reader.error.is_some());
@@ -248,7 +221,7 @@ async fn results(request: &Request) -> Result<Markup> {
 }
 
 /// Returns warnings about unread partitions and undecoded records. Fails if the user may not read at all.
-fn read_warnings(
+async fn read_warnings(
     partitions: &SelectedPartitions<'_>,
     readers: &[Reader<'_>],
     decoder: Option<&Decoder<'_>>,
@@ -263,13 +236,13 @@ fn read_warnings(
     let unreachable: Vec<_> = partitions.unreachable().collect();
     Ok(html! {
         @if !unreachable.is_empty() {
-            (html::alert(Tone::Warn, &html! { "No leader answers for partition " (html::list(&unreachable)) ". Those records are missing here." }))
+            (html::alert(Tone::Warn, html! { "No leader answers for partition " (html::list(&unreachable)) ". Those records are missing here." }))
         }
         @if let Some((_, error)) = failed.first() {
-            (html::alert(Tone::Warn, &html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (error.text) }))
+            (html::alert(Tone::Warn, html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (error.text) }))
         }
-        @for (part, reason) in decoder.map(Decoder::decode_errors).unwrap_or_default() {
-            (html::alert(Tone::Warn, &html! { "Some " (part.name()) "s are not decoded, so lists and searches see only their bytes. " (reason) }))
+        @for (part, reason) in Decoder::decode_errors(decoder).await {
+            (html::alert(Tone::Warn, html! { "Some " (part.name()) "s are not decoded, so lists and searches see only their bytes. " (reason) }))
         }
     })
 }
@@ -298,15 +271,13 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     let decoder = Decoder::of(request);
     let partitions = select_partitions(request, decoder.as_ref()).await?;
     let seen = BTreeMap::from_iter(read_cursor(request.text("cursor")));
-    let new_offsets = partitions
-        .spans
-        .keys()
-        .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
+    let start = |partition| seen.get(partition).map_or(i64::MAX, |it| it.end);
+    let new_offsets = partitions.spans.keys().map(|partition| (*partition, start(partition)..i64::MAX));
     // `true` reads backward, so that the newest records are shown if more have arrived than fit on a page.
     let mut readers = readers(&partitions, new_offsets.collect(), true);
     let found_rows = records::browse(request, &mut readers, &records::filter_of(request)?).await;
     Ok(Reply::Fragment(html! {
-        div #warnings { (read_warnings(&partitions, &readers, decoder.as_ref())?) }
+        div #warnings { (read_warnings(&partitions, &readers, decoder.as_ref()).await?) }
         div #tail data-url=(tail_url(request, &partitions)) data-skipped=(offsets_left(&readers)) {}
         (html::table("Records", &COLUMNS, &rows(request, &found_rows)))
     }))

@@ -48,11 +48,8 @@ impl From<ResendError> for PageError {
 }
 
 fn amount(count: &DeadLetterCounts) -> String {
-    format!(
-        "{}{}",
-        if count.is_complete { "" } else { "At least " },
-        html::count(count.total(), "dead letter")
-    )
+    let bound = if count.is_complete { "" } else { "At least " };
+    format!("{bound}{}", html::count(count.total(), "dead letter"))
 }
 
 /// Shows the form with the first dead letters and their number. Once it is confirmed, resends the selected
@@ -127,9 +124,7 @@ fn command(request: &Request, group: &str, only: &str) -> String {
     words.extend(request.is_checked("again").then_some("--again"));
     words.extend(request.is_checked("trust").then_some("--trust-offsets"));
     words.extend(request.is_checked("discard").then_some("--discard"));
-    words.extend(group.starts_with('-').then_some("--"));
-    words.push(group);
-    request.command("cluster", &words)
+    request.command_on("cluster", &words, &[group])
 }
 
 fn button(discards: bool) -> &'static str {
@@ -258,7 +253,7 @@ fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Markup {
             @if count.not_resendable > 0 { "Too large, or for topics that the group does not read: " (html::number(count.not_resendable)) "." }
         }
     };
-    html::harm(&text)
+    html::alert(html::Tone::Warn, text)
 }
 
 /// Returns the notice that summarizes a run. `again` is true if the run included dead letters that were

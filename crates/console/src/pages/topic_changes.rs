@@ -5,12 +5,10 @@ use ottla_client::{Error, OffsetSpec, Topic, new_topic};
 use ottla_config::units;
 use ottla_gatherer::contents::{OffsetRanges, unfinished_groups};
 use ottla_report::section;
-use serde_json::json;
 
 use crate::{
     change::{Change, needs_preview},
     cluster,
-    contents::unknown_groups_warning,
     html::{self, count, field},
     request::{PageError, Reply, Request, Result},
 };
@@ -26,7 +24,7 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
     let name = request.text("topic").trim();
     let settings = settings(request.text("settings"));
     let lines: Vec<_> = settings.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
-    let mut words = vec!["--create", "--topic", request.param_or("topic", "NAME").trim()];
+    let mut words = vec!["create"];
     for (option, field) in [("--partitions", "partitions"), ("--replication-factor", "replicas")] {
         if !request.text(field).is_empty() {
             words.extend([option, request.text(field)]);
@@ -49,22 +47,21 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
         preview: html! { @if let Err(error) = &settings { p.hint { (error.text) } } @for (key, value) in settings.iter().flatten() {
             @if let Some(value) = units::with_unit(key, value) { p { code { (key) } ": " strong { (value) } } }
         } },
-        command: request.command("kafka-topics", &words),
+        command: request.command_on("topic", &words, &[request.param_or("topic", "NAME").trim()]),
         success_message: format!("Created the topic {name}."),
         back: "/topics".into(),
         next: Some(page_of(name)),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            let settings = settings?;
-            let configs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
-            // -1 selects the cluster's default, for both partitions and replicas.
-            let partitions = request.number("partitions")?.unwrap_or(-1);
-            let topic = new_topic(name, partitions, request.number("replicas")?.unwrap_or(-1), &configs);
-            Ok(request.client().create_topic(topic, TIMEOUT_MS).await?)
-        })
-        .await
+    let apply = async {
+        let settings = settings?;
+        let configs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        // -1 selects the cluster's default, for both partitions and replicas.
+        let partitions = request.number("partitions")?.unwrap_or(-1);
+        let topic = new_topic(name, partitions, request.number("replicas")?.unwrap_or(-1), &configs);
+        Ok(request.client().create_topic(topic, TIMEOUT_MS).await?)
+    };
+    change.show_or_apply(request, apply).await
 }
 
 /// Parses one `key=value` setting per line, and converts values with units to plain numbers.
@@ -92,11 +89,10 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
             p { "The topic has " (count(old_count, "partition")) ". Partitions cannot be removed again." }
             (field("New number of partitions", "partitions", new_count, ""))
         },
-        command: request
-            .command("kafka-topics", &["--alter", "--topic", &pattern(name), "--partitions", new_count]),
+        command: request.command_on("topic", &["alter", "--yes", "--partitions", new_count], &[name]),
         preview: html! { @if let Ok(new_count) = new_count.trim().parse() && new_count > old_count && !contents.is_unused() {
             @let [effect, details] = contents.reordering(new_count);
-            (html::harm(&html! { strong { (effect) } " " (details) }))
+            (html::alert(html::Tone::Warn, html! { strong { (effect) } " " (details) }))
         } },
         confirm: Some(name.into()),
         is_harmless: contents.is_unused(),
@@ -104,11 +100,9 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
         back: page_of(name),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            Ok(request.client().grow_topic(name, request.required("partitions")?, TIMEOUT_MS).await?)
-        })
-        .await
+    let apply =
+        async { Ok(request.client().grow_topic(name, request.required("partitions")?, TIMEOUT_MS).await?) };
+    change.show_or_apply(request, apply).await
 }
 
 /// Describes the loss of all records of a topic.
@@ -124,12 +118,7 @@ async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
         strong { "This deletes " (contents.records()) "." }
         @if let Some(groups) = unfinished_groups(reports.all(), &topic.name) { " " (groups) }
     };
-    Ok(html! { (html::harm(&text)) (unknown_groups_warning(&reports, &topic.name)) })
-}
-
-/// Returns the pattern for one topic. `kafka-topics` reads names as regular expressions.
-fn pattern(name: &str) -> String {
-    name.replace('.', r"\.")
+    Ok(html! { (html::alert(html::Tone::Warn, text)) (reports.unknown_groups_warning(&topic.name)) })
 }
 
 pub(crate) async fn purge(request: &Request) -> Result<Reply> {
@@ -137,34 +126,27 @@ pub(crate) async fn purge(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(client, name).await?;
     let leaders = cluster::leaders([&topic]);
-    let entries: Vec<_> =
-        leaders.keys().map(|at| json!({ "topic": name, "partition": at.partition, "offset": -1 })).collect();
-    let file = html::quoted(&json!({ "version": 1, "partitions": entries }).to_string());
     let change = Change {
         title: format!("Purge {name}"),
         action: "Delete all records",
         fields: html! { p { "This cannot be undone. The topic, its settings and its offsets stay." } },
         preview: loss(request, &topic).await?,
-        command: format!(
-            "echo {file} | {}",
-            request.command("kafka-delete-records", &["--offset-json-file", "/dev/stdin"])
-        ),
+        command: request.command_on("topic", &["trim", "--all", "--yes"], &[name]),
         confirm: Some(name.into()),
         success_message: format!("Deleted all records of the topic {name}."),
         back: page_of(name),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            if let Some((at, _)) = leaders.iter().find(|(_, leader)| **leader < 0) {
-                return Err(PageError::invalid(format!(
-                    "{at} has no leader, so nothing was deleted. Start its brokers first."
-                )));
-            }
-            let deleted = client.delete_records(leaders.keys().cloned().collect(), OffsetSpec::LATEST.0);
-            Ok(deleted.await.map(drop).map_err(Error::of_record_deletion)?)
-        })
-        .await
+    let apply = async {
+        if let Some((at, _)) = leaders.iter().find(|(_, leader)| **leader < 0) {
+            return Err(PageError::invalid(format!(
+                "{at} has no leader, so nothing was deleted. Start its brokers first."
+            )));
+        }
+        let deleted = client.delete_records(leaders.keys().cloned().collect(), OffsetSpec::LATEST.0);
+        Ok(deleted.await.map(drop).map_err(Error::of_record_deletion)?)
+    };
+    change.show_or_apply(request, apply).await
 }
 
 pub(crate) async fn delete(request: &Request) -> Result<Reply> {
@@ -178,17 +160,16 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
             p { "Only tiered records can be restored, with " code { "ottla remote undelete" } ". The bucket keeps them for " code { "ottla.remote.delete.grace.ms" } "." }
         },
         preview: loss(request, &topic).await?,
-        command: request.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),
+        command: request.command_on("topic", &["delete", "--yes"], &[name]),
         confirm: Some(name.into()),
         success_message: format!("Deleted the topic {name}."),
         back: page_of(name),
         next: Some("/topics".into()),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            let failed = request.client().delete_topics(&[name.to_owned()]).await?.pop();
-            failed.map_or(Ok(()), |(_, error)| Err(error.into()))
-        })
-        .await
+    let apply = async {
+        let failed = request.client().delete_topics(&[name.to_owned()]).await?.pop();
+        failed.map_or(Ok(()), |(_, error)| Err(error.into()))
+    };
+    change.show_or_apply(request, apply).await
 }

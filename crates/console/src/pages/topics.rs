@@ -11,7 +11,6 @@ use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
     cluster::{self, BrokerResponses},
-    contents::unknown_groups_warning,
     html::{self, Tone, UNKNOWN, number},
     request::{Reply, Request, Result},
 };
@@ -92,17 +91,15 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         (html::check_box(request, "Only unhealthy", "unhealthy"))
     };
     let columns = ["Topic", "State", "#Partitions", "#Replicas", "#On disks", "#Tiered", "#In", "#Out"];
-    Reply::page(
-        "Topics",
-        html! {
-            (html::heading("Topics", &html::action(request, "Create a topic", "/topics/create")))
-            (reports.warning())
-            (html::filter(request, "Name of a topic", &[], &options))
-            @if !topics.is_empty() { (html::table("Topics", &columns, &rows)) (pages) }
-            @else if has_any { (html::empty("No topic matches the search.")) }
-            @else { (html::empty("There are no topics that you may see. Create one, or let a producer send a record.")) }
-        },
-    )
+    let body = html! {
+        (html::heading("Topics", &html::action(request, "Create a topic", "/topics/create")))
+        (reports.warning())
+        (html::filter(request, "Name of a topic", &[], &options))
+        @if !topics.is_empty() { (html::table("Topics", &columns, &rows)) (pages) }
+        @else if has_any { (html::empty("No topic matches the search.")) }
+        @else { (html::empty("There are no topics that you may see. Create one, or let a producer send a record.")) }
+    };
+    Reply::page("Topics", body)
 }
 
 /// Returns the heading and the tabs of a topic's views.
@@ -165,8 +162,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
                 td.tight { @if !runs(&one.leader) { (html::badge(Tone::Bad, "offline")) } @else { "Broker " (one.leader) } }
                 td { @for id in &one.replicas {
                     @if runs(id) && one.isr.contains(id) { (html::badge(Tone::Plain, &id.to_string())) }
-                    @else if runs(id) && is_new(one.index, *id) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
-                    @else if runs(id) && only_moves(one.index) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
+                    @else if runs(id) && (is_new(one.index, *id) || only_moves(one.index)) { (html::badge(Tone::Plain, &format!("moving to broker {id}"))) }
                     @else { (html::badge(Tone::Warn, &format!("broker {id} out of sync"))) }
                     " "
                 } }
@@ -207,10 +203,8 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;
     let reports = cluster::reports(request.client(), section::GROUPS, None).await?;
-    let is_complete = topic
-        .partitions
-        .iter()
-        .all(|one| reports.by_node.get(&one.leader).is_some_and(|it| !it.lacks_groups));
+    let has_groups = |leader| reports.by_node.get(leader).is_some_and(|it| !it.lacks_groups);
+    let is_complete = topic.partitions.iter().all(|one| has_groups(&one.leader));
     let groups = Vec::from_iter(group_lags(reports.all(), name));
     let (page_range, pages) = html::paginate(request, groups.len());
     let rows = html! {
@@ -225,7 +219,7 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
         }
     };
     let live = html! {
-        (unknown_groups_warning(&reports, name))
+        (reports.unknown_groups_warning(name))
         @if groups.is_empty() { (html::empty("No group that you may see has offsets in this topic.")) }
         @else { (html::table("Groups", &["Group", "#Lag here", "_Action"], &rows)) (pages) }
     };

@@ -113,7 +113,7 @@ async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) 
         @for (at, producer) in hanging_transactions {
             @let index = at.partition.to_string();
             @let start = producer.current_txn_start_offset;
-            (html::alert(Tone::Bad, &html! {
+            (html::alert(Tone::Bad, html! {
                 strong { "A transaction hangs in " (at) "." } " Consumers with read_committed wait at "
                 a href=(html::record_url(&at.topic, at.partition, start)) { "offset " (start) } ". "
                 @if request.may_change() {
@@ -144,15 +144,8 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     }
     let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
     let start = request.required::<i64>("offset")?;
-    let arguments = [
-        "abort",
-        "--topic",
-        &at.topic,
-        "--partition",
-        request.text("partition"),
-        "--start-offset",
-        request.text("offset"),
-    ];
+    let [partition, offset] = ["partition", "offset"].map(|name| request.text(name));
+    let arguments = ["abort", "--topic", &at.topic, "--partition", partition, "--start-offset", offset];
     let change = Change {
         title: format!("Abort the hanging transaction in {at}"),
         fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and continue after them." } },
@@ -161,21 +154,19 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
         success_message: format!("Aborted the transaction at offset {start} of {at}."),
         ..change
     };
-    change
-        .show_or_apply(request, async {
-            let found =
-                hanging(request, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
-            let (_, it) = found.ok_or_else(|| {
-                PageError::missing("No transaction hangs at this offset. Look at the list again.")
-            })?;
-            Ok(client
-                .abort(&AbortTransactionSpec {
-                    at: at.clone(),
-                    producer_id: it.producer_id.0,
-                    producer_epoch: it.producer_epoch as i16,
-                    coordinator_epoch: it.coordinator_epoch.max(0),
-                })
-                .await?)
-        })
-        .await
+    let apply = async {
+        let found =
+            hanging(request, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
+        let (_, it) = found.ok_or_else(|| {
+            PageError::missing("No transaction hangs at this offset. Look at the list again.")
+        })?;
+        let spec = AbortTransactionSpec {
+            at: at.clone(),
+            producer_id: it.producer_id.0,
+            producer_epoch: it.producer_epoch as i16,
+            coordinator_epoch: it.coordinator_epoch.max(0),
+        };
+        Ok(client.abort(&spec).await?)
+    };
+    change.show_or_apply(request, apply).await
 }

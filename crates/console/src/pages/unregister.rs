@@ -27,11 +27,8 @@ pub(crate) async fn offer(request: &Request) -> Result<Reply> {
     };
     let make = async {
         let (_, snapshot) = gather(client, ottla_gatherer::CLUSTER, None).await?;
-        if !Diagnosis::of_service(&snapshot)
-            .cluster
-            .iter()
-            .any(|it| it.action == Some(SuggestedAction::Unregister(id)))
-        {
+        let findings = Diagnosis::of_service(&snapshot).cluster;
+        if findings.iter().all(|it| it.action != Some(SuggestedAction::Unregister(id))) {
             let text =
                 format!("Broker {id} is not known to be down and without replicas. Drain it, and stop it.");
             return Err(PageError::invalid(text));

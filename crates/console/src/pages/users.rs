@@ -32,15 +32,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             }
         }
     };
-    Reply::page(
-        "Users",
-        html! {
-            (head(request, &html::action(request, "Add a user", "/access/set-user")))
-            @if let Err(error) = &users { (html::empty(&error.text)) }
-            @else if all.is_empty() { (html::empty("There are no users for SCRAM. Users of PLAIN, OAuth, Kerberos and certificates are kept elsewhere.")) }
-            @else { (html::table("Users", &["User", "Mechanism", "_Actions"], &rows)) (pages) }
-        },
-    )
+    let body = html! {
+        (head(request, &html::action(request, "Add a user", "/access/set-user")))
+        @if let Err(error) = &users { (html::empty(&error.text)) }
+        @else if all.is_empty() { (html::empty("There are no users for SCRAM. Users of PLAIN, OAuth, Kerberos and certificates are kept elsewhere.")) }
+        @else { (html::table("Users", &["User", "Mechanism", "_Actions"], &rows)) (pages) }
+    };
+    Reply::page("Users", body)
 }
 
 pub(crate) async fn set(request: &Request) -> Result<Reply> {
@@ -63,16 +61,12 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
         back: "/access/users".into(),
         ..Change::default()
     };
-    change
-        .show_or_apply(request, async {
-            let password = request
-                .param("password")
-                .filter(|it| !it.is_empty())
-                .ok_or_else(|| PageError::invalid("Enter a password."))?;
-            let mut random = || (request.shared.dependencies.random)();
-            Ok(request.client().set_password(user, hash, password, &mut random).await?)
-        })
-        .await
+    let apply = async {
+        let password = request.required_text("password")?;
+        let mut random = || (request.shared.dependencies.random)();
+        Ok(request.client().set_password(user, hash, password, &mut random).await?)
+    };
+    change.show_or_apply(request, apply).await
 }
 
 pub(crate) async fn delete(request: &Request) -> Result<Reply> {

@@ -12,7 +12,12 @@
 //! 3. [`DecodedRecord::of`] decodes the record from the cache, without waiting. A key or value that cannot be
 //!    decoded is shown as raw bytes, or as text if its schema is a JSON Schema.
 
-use std::{cell::RefCell, collections::BTreeMap, hash::BuildHasher as _, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    hash::BuildHasher as _,
+    sync::Arc,
+};
 
 use axum::http::StatusCode;
 use futures::FutureExt as _;
@@ -59,6 +64,8 @@ pub(crate) struct Decoder<'a> {
     failed_lookups: RefCell<[BTreeMap<SchemaId, String>; 2]>,
     /// The first decoding error, for keys and for values.
     decode_errors: RefCell<[Option<String>; 2]>,
+    /// True once a key, or a value, has proved to have a schema. Other binary data can begin like an id.
+    has_schema: [Cell<bool>; 2],
     /// Serializes lookups, because the partitions of a page usually need the same schema.
     lookup_lock: Mutex<()>,
 }
@@ -70,13 +77,8 @@ impl<'a> Decoder<'a> {
     }
 
     pub(super) fn of_topic(request: &'a Request, topic: &'a str) -> Option<Self> {
-        let scope = |part: KeyOrValue| {
-            request.shared.hash_key.hash_one((
-                &request.user,
-                request.remote.address.ip(),
-                part.subject(topic),
-            ))
-        };
+        let client = (&request.user, request.remote.address.ip());
+        let scope = |part: KeyOrValue| request.shared.hash_key.hash_one((client, part.subject(topic)));
         Some(Self {
             request,
             topic,
@@ -85,6 +87,7 @@ impl<'a> Decoder<'a> {
             scopes: KeyOrValue::BOTH.map(scope),
             failed_lookups: RefCell::default(),
             decode_errors: RefCell::default(),
+            has_schema: Default::default(),
             lookup_lock: Mutex::new(()),
         })
     }
@@ -141,13 +144,16 @@ impl<'a> Decoder<'a> {
     /// Decodes a key or value to JSON, or returns the reason why that failed.
     pub(crate) fn decode(&self, part: KeyOrValue, data: &Envelope<'_>) -> Result<Decoded, String> {
         let schema = self.schema(part, data.id).unwrap_or_else(|| Err(CACHE_FULL.into()));
+        let limit = self.request.shared.memory.schema_limit();
+        let is_too_large = schema.is_ok() && data.payload.len() > limit;
         let decoded = schema.and_then(|schema| {
-            let limit = self.request.shared.memory.schema_limit();
-            if data.payload.len() > limit {
+            if is_too_large {
                 return Err(format!("The console decodes up to {}. Use a client.", html::size(limit as u64)));
             }
             schema.decode(data, limit)
         });
+        self.has_schema[part as usize]
+            .update(|has| has || decoded.is_ok() || is_too_large || data.in_header.is_some());
         if let Err(reason) = &decoded {
             self.decode_errors.borrow_mut()[part as usize].get_or_insert_with(|| reason.clone());
         }
@@ -170,10 +176,20 @@ impl<'a> Decoder<'a> {
         part.envelope(record).filter(is_text).map(|data| data.payload).or(part.of(record))
     }
 
-    /// Returns the first decoding error for keys and the first for values, if there were any.
-    pub(crate) fn decode_errors(&self) -> Vec<(KeyOrValue, String)> {
-        let errors = KeyOrValue::BOTH.into_iter().zip(self.decode_errors.borrow().clone());
-        errors.filter_map(|(part, reason)| Some((part, reason?))).collect()
+    /// Returns the first decoding error for keys and the first for values. If none of them has proved to have
+    /// a schema, and the topic has no subject for them, they are taken for plain binary data.
+    pub(crate) async fn decode_errors(decoder: Option<&Self>) -> Vec<(KeyOrValue, String)> {
+        let Some(this) = decoder else { return Vec::new() };
+        let mut errors = Vec::new();
+        for (part, reason) in KeyOrValue::BOTH.into_iter().zip(this.decode_errors.take()) {
+            if let Some(reason) = reason
+                && (this.has_schema[part as usize].get()
+                    || !this.registry.lacks(&part.subject(this.topic)).await)
+            {
+                errors.push((part, reason));
+            }
+        }
+        errors
     }
 }
 

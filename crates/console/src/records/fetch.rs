@@ -164,11 +164,8 @@ impl PartitionSource<'_> {
             let decoder = Decoder::of_topic(request, &topic);
             let source =
                 PartitionSource { request, topic: &topic, partition, leader, decoder: decoder.as_ref() };
-            source
-                .at(offset, |record| {
-                    DecodedRecord::of(source.decoder, Some(*record)).previews(source.decoder, record)
-                })
-                .await
+            let decoder = source.decoder;
+            source.at(offset, |it| DecodedRecord::of(decoder, Some(*it)).previews(decoder, it)).await
         };
         request.with_records(read).await
     }
@@ -248,15 +245,9 @@ impl PartitionSource<'_> {
         };
         let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
         let limit = self.request.shared.memory.record_limit;
+        let records = data.records.clone().unwrap_or_default();
         // `false` keeps the records of aborted transactions, which are passed on with their outcome.
-        match scan_records(
-            data.records.clone().unwrap_or_default(),
-            aborted,
-            false,
-            limit,
-            offsets,
-            &mut pass,
-        ) {
+        match scan_records(records, aborted, false, limit, offsets, &mut pass) {
             _ if self.request.is_abandoned() => Err(PageError::busy("The connection has ended.")),
             _ if earlier > MAX_EARLIER_BYTES => Err(self.too_large(offsets.start)),
             Ok(should_continue) => {

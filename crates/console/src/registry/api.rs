@@ -28,6 +28,12 @@ impl Registry<'_> {
         Ok(self.client().versions(&subject.name, with_deleted).await?)
     }
 
+    /// True if the registry says that a subject does not exist, and the user may know that.
+    pub(crate) async fn lacks(&self, subject: &str) -> bool {
+        self.may_read(subject)
+            && self.client().versions(subject, true).await.is_err_and(|it| it.is_not_found())
+    }
+
     /// Returns the version with the given number, or else the latest live version.
     pub(crate) async fn version(&self, subject: &Subject, number: Option<i32>) -> Result<Version> {
         Ok(self.client().version(&subject.name, number).await?)

@@ -85,12 +85,8 @@ pub(super) async fn run(
     mut upload: Option<Reservation>,
 ) -> Result<Response, Refusal> {
     let shared = &request.shared;
-    let key = shared.hash_key.hash_one((
-        &request.user,
-        &request.path,
-        request.text("topic"),
-        request.text("group"),
-    ));
+    let names = ["topic", "group"].map(|name| request.text(name));
+    let key = shared.hash_key.hash_one((&request.user, &request.path, names));
     let mut expected = shared.large_pages.sizes.lock().get(&key).copied().unwrap_or(0);
     loop {
         let grant = grant(&request, upload.take(), expected).await?;
@@ -130,14 +126,11 @@ async fn grant(request: &Request, upload: Option<Reservation>, expected: usize) 
         (None, bytes @ 1..) => Some(shared.memory.pages.reserve(&request.remote, bytes).await.ok_or(BUSY)?),
         (upload, _) => upload,
     };
+    let of_all_pages = shared.memory.unreserved_response_bytes.clone();
     Ok(Grant {
         reservation,
         exclusive_guard,
-        response_budget: ResponseBudget::new(
-            shared.memory.unreserved_response_bytes.clone(),
-            reserved,
-            limit,
-        ),
+        response_budget: ResponseBudget::new(of_all_pages, reserved, limit),
     })
 }
 

@@ -2,25 +2,18 @@
 
 mod search;
 
-use std::collections::HashSet;
-
 use ottla_codec::{
     StrBytes,
     messages::{
-        CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
         create_acls_request::AclCreation,
         create_acls_response::AclCreationResult,
         delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl},
     },
-    persisted::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord},
-    text::wire,
 };
 use ottla_metadata::AclFilter;
 use ottla_security_core::acl::AddressRange;
-use ottla_types::{ApiError, ErrorCode};
-use uuid::Uuid;
 
-use crate::{DecisionBuilder, releases::levels};
+use crate::prelude::*;
 
 /// Maximum number of records that one request may cause, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
@@ -43,16 +36,13 @@ fn acl_key(acl: &AccessControlEntryRecord) -> AclKey {
 impl DecisionBuilder<'_, '_> {
     /// Creates ACLs. Creating an ACL that already exists succeeds without a new record.
     pub(crate) fn create_acls(&mut self, request: &CreateAclsRequest) -> CreateAclsResponse {
-        let result = |created: Result<(), ApiError>| match created {
-            Ok(()) => AclCreationResult::default().with_error_message(None),
-            Err(error) => AclCreationResult::default()
-                .with_error_code(error.code.0)
-                .with_error_message(error.message.as_deref().map(wire)),
+        let result = |created| {
+            let (code, message) = error_fields(created);
+            AclCreationResult::default().with_error_code(code).with_error_message(message)
         };
         if request.creations.len() > MAX_RECORDS {
-            let refused = |_: &AclCreation| result(Err(too_many()));
-            return CreateAclsResponse::default()
-                .with_results(request.creations.iter().map(refused).collect());
+            let results = vec![result(Err(too_many())); request.creations.len()];
+            return CreateAclsResponse::default().with_results(results);
         }
         let mut existing: HashSet<AclKey> = self.image().security.acls.values().map(acl_key).collect();
         let level = self.state.metadata_version();
@@ -83,7 +73,7 @@ impl DecisionBuilder<'_, '_> {
         }
         let results =
             filters.iter().zip(matched.by_filter).map(|(filter, acls)| match filter_problem(filter) {
-                Some(problem) => failed(&ApiError::new(ErrorCode::INVALID_REQUEST, problem)),
+                Some(problem) => failed(&invalid_request(problem)),
                 None => DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(acls),
             });
         DeleteAclsResponse::default().with_filter_results(results.collect())
@@ -120,7 +110,7 @@ fn failed(error: &ApiError) -> DeleteAclsFilterResult {
 
 /// Validates a new ACL for the given `metadata.version` level, with Kafka's error messages.
 fn validate_acl(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
-    let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    let invalid = |message: String| Err(invalid_request(message));
     // Code 1 stands for any value. Only filters may use it.
     let name = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
     if acl.resource_type == CLUSTER && acl.resource_name.as_str() != CLUSTER_NAME {
@@ -156,7 +146,7 @@ fn validate_acl(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
 /// Validates the host of a new ACL. A CIDR range needs a `metadata.version` that supports it.
 fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
     if host.is_empty() {
-        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Host pattern cannot be null or empty"));
+        return Err(invalid_request("Host pattern cannot be null or empty"));
     }
     if !host.contains('/') {
         return Ok(());
@@ -165,20 +155,19 @@ fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
         let old = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, old));
     }
-    AddressRange::parse(host).map(|_| ()).map_err(|why| {
-        ApiError::new(ErrorCode::INVALID_REQUEST, format!("Invalid CIDR notation '{host}': {why}"))
-    })
+    AddressRange::parse(host)
+        .map(|_| ())
+        .map_err(|why| invalid_request(format!("Invalid CIDR notation '{host}': {why}")))
 }
 
 fn acl_record(acl: &AclCreation) -> AccessControlEntryRecord {
     // The strings are copied, because they would otherwise keep the request's whole frame in memory.
-    let copy = |value: &StrBytes| wire(value);
     AccessControlEntryRecord::default()
         .with_resource_type(acl.resource_type)
-        .with_resource_name(copy(&acl.resource_name))
+        .with_resource_name(wire(&acl.resource_name))
         .with_pattern_type(acl.resource_pattern_type)
-        .with_principal(copy(&acl.principal))
-        .with_host(copy(&acl.host))
+        .with_principal(wire(&acl.principal))
+        .with_host(wire(&acl.host))
         .with_operation(acl.operation)
         .with_permission_type(acl.permission_type)
 }

@@ -15,17 +15,12 @@
 //! way while its disk hangs or while it repairs the log. It does so by reporting the reserved log directory
 //! id [`INELIGIBLE`], which makes the controller treat the replica as offline.
 
-use std::sync::Arc;
-
-use ottla_codec::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_request,
-    alter_partition_response,
-};
-use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::INELIGIBLE, partition_record};
+use ottla_codec::messages::{alter_partition_request, alter_partition_response};
+use ottla_metadata::{LeaderRecoveryState, directory::INELIGIBLE, partition_record};
 use ottla_replica_core::election::USED_EPOCH_TAG;
-use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
+use ottla_types::LeaderEpoch;
 
-use crate::{DecisionBuilder, partitions::dir_online};
+use crate::{partitions::dir_online, prelude::*};
 
 /// Number of leader epochs to skip after one that a leader reports as already used, because clients and
 /// followers may have seen later epochs, too.
@@ -154,9 +149,7 @@ impl DecisionBuilder<'_, '_> {
         if requested.partition_epoch < partition.partition_epoch {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
-        let mut sorted = isr.to_vec();
-        sorted.sort_unstable();
-        let has_duplicates = sorted.windows(2).any(|pair| pair[0] == pair[1]);
+        let has_duplicates = !crate::duplicates(isr).is_empty();
         if has_duplicates
             || !isr.contains(&sender)
             || isr.iter().any(|node| !partition.replicas.contains(node))
@@ -168,13 +161,11 @@ impl DecisionBuilder<'_, '_> {
         if recovery == LeaderRecoveryState::Recovering && (isr.len() > 1 || was_recovered) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let epochs = requested.new_isr_with_epochs.iter();
-        let has_stale_epoch = epochs.into_iter().any(|member| {
+        let has_stale_epoch = requested.new_isr_with_epochs.iter().any(|member| {
             let registered = self.image().broker(member.broker_id.0).map(|broker| broker.epoch);
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
-        let is_inactive =
-            |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
+        let is_inactive = |node: &NodeId| !self.state.is_active(*node);
         // A replica cannot join the ISR if its log directory is offline, or if it or the leader is marked
         // ineligible. Current members are exempt.
         let is_offline = |node: &NodeId| {

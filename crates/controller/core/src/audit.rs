@@ -11,21 +11,18 @@ mod partitions;
 mod records;
 
 use std::{
-    collections::BTreeMap,
     fmt::{self, Write as _},
     iter::repeat,
 };
 
-use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Image, MetadataEntry};
 use ottla_state_machine::AuditLine;
-use ottla_types::{FirstFew, TopicId, is_protected_topic};
+use ottla_types::{FirstFew, is_protected_topic};
+
+use crate::prelude::*;
+use event::Event;
 
 pub(crate) use cause::AuditCause;
 pub use cause::RequestSender;
-use event::Event;
-
-use crate::State;
 
 /// Maximum length in bytes of one client-supplied string, after escaping. Longer strings are truncated.
 const MAX_TEXT: usize = 256;

@@ -1,16 +1,6 @@
 //! First metadata records of a new cluster (KIP-778, KIP-966).
 
-use ottla_codec::{
-    persisted::metadata::{
-        AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
-        FeatureLevelRecord, MetadataRecord,
-    },
-    text::wire,
-};
-use ottla_metadata::MetadataEntry;
-use ottla_metadata::{ResourceType, feature};
-
-use crate::DecisionBuilder;
+use crate::{configs::config_record, prelude::*};
 
 /// The setting for the minimum ISR size at which writes with acks=all are accepted.
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -57,14 +47,8 @@ impl DecisionBuilder<'_, '_> {
         if settings.bootstrap.iter().any(elr) && !settings.bootstrap_records.iter().any(sets_min_isr) {
             // Eligible leader replicas need the same `min.insync.replicas` on all brokers, so the controller
             // records its own value as the cluster-wide default, as in Kafka.
-            let layers = self.state.layers();
-            let record = ConfigRecord {
-                resource_type: ResourceType::BROKER.0,
-                resource_name: wire(""),
-                name: wire(MIN_ISR),
-                value: Some(wire(&layers.int(MIN_ISR).to_string())),
-                ..Default::default()
-            };
+            let value = self.state.layers().int(MIN_ISR).to_string();
+            let record = config_record(&ConfigResource::broker_default(), MIN_ISR, Some(&value));
             self.records.push(MetadataEntry::at_level(record, level));
         }
         self.records.push(MetadataEntry::at_level(EndTransactionRecord::default(), level));

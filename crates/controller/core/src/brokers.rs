@@ -18,27 +18,16 @@ mod registration;
 mod replaced;
 mod soft_state;
 
-use ottla_codec::{
-    messages::{UnregisterBrokerRequest, UnregisterBrokerResponse},
-    persisted::metadata::{
-        BrokerRegistrationChangeRecord, ConfigRecord, FenceBrokerRecord, UnfenceBrokerRecord,
-        UnregisterBrokerRecord,
-    },
-    text::wire,
+use crate::{
+    BrokerLossEvidence, configs::config_record, directories::CORDONED_DIRS, partitions::AffectedPartitions,
+    prelude::*,
 };
-use ottla_metadata::{BrokerRegistration, Partition, ResourceType};
-use ottla_types::{ErrorCode, Millis, NodeId};
 
 pub use refusal::registration_refusal;
 pub use registration::check_features;
 pub(crate) use replaced::ReplacedDirs;
 pub use soft_state::SoftState;
 pub(crate) use soft_state::Timer;
-
-use crate::{
-    BrokerLossEvidence, DecisionBuilder, directories::CORDONED_DIRS, partitions::AffectedPartitions,
-    releases::levels,
-};
 
 /// Maximum number of partitions that one decision changes for a broker whose session timed out. The remaining
 /// ones are changed in further decisions. Kafka has the same limit for the records in one batch.
@@ -77,13 +66,7 @@ impl DecisionBuilder<'_, '_> {
         // client could remove that setting once the broker is gone, and the next broker with this id would
         // inherit it.
         if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
-            self.add(ConfigRecord {
-                resource_type: ResourceType::BROKER.0,
-                resource_name: wire(&broker.id.to_string()),
-                name: wire(CORDONED_DIRS),
-                value: None,
-                ..Default::default()
-            });
+            self.add(config_record(&ConfigResource::broker(broker.id), CORDONED_DIRS, None));
         }
         self.soft_state.forget(broker.id);
         response
@@ -125,10 +108,7 @@ impl DecisionBuilder<'_, '_> {
             // the partitions offline whose only ISR member it is, or cause unclean elections, so it only
             // leaves the other ISRs.
             let has_others = |partition: &Partition| partition.is_in_sync(id) && partition.isr.len() > 1;
-            self.change_partitions(&AffectedPartitions {
-                removed_broker: Some(id),
-                ..AffectedPartitions::matching(&has_others)
-            });
+            self.change_partitions(&AffectedPartitions::removing(id, &has_others));
         } else {
             // Cancelling the timer ends the session, because `fence_stale` spares a broker that has one.
             self.soft_state.timers.cancel(&Timer::SessionTimeout(id));
@@ -152,9 +132,8 @@ impl DecisionBuilder<'_, '_> {
             partition.is_in_sync(id) || partition.leader == id || may_be_awaited
         };
         self.change_partitions(&AffectedPartitions {
-            removed_broker: Some(id),
             limit,
-            ..AffectedPartitions::matching(&is_affected)
+            ..AffectedPartitions::removing(id, &is_affected)
         })
     }
 

@@ -1,29 +1,9 @@
 //! The commands that the controller handles, and their responses.
 
-use std::sync::Arc;
-
-use ottla_codec::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
-    AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse,
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AssignReplicasToDirsRequest,
-    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
-    BrokerRegistrationResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
-    CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
-    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
-    ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, OttlaAlterMirrorRequest, OttlaAlterMirrorResponse,
-    RenewDelegationTokenRequest, RenewDelegationTokenResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
-};
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{CoreRequest, CoreTypes};
-use ottla_types::{Millis, NodeId};
 
-use crate::{Controller, RequestSender};
+use crate::{Controller, RequestSender, prelude::*};
 
 /// The evidence that a broker's process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,88 +140,67 @@ impl Command {
     }
 }
 
-/// The response to a command. Every field is set, even if older versions of the response lack it, because
-/// encoding drops such fields.
-#[derive(Clone, Debug, PartialEq)]
-#[expect(missing_docs, reason = "each answers the command of its name")]
-pub enum CommandResponse {
-    RegisterBroker(BrokerRegistrationResponse),
-    UnregisterBroker(UnregisterBrokerResponse),
-    BrokerHeartbeat(BrokerHeartbeatResponse),
-    RegisterController(ControllerRegistrationResponse),
-    UnregisterController(UnregisterControllerResponse),
-    CreateTopics(CreateTopicsResponse),
-    DeleteTopics(DeleteTopicsResponse),
-    CreatePartitions(CreatePartitionsResponse),
-    IncrementalAlterConfigs(IncrementalAlterConfigsResponse),
-    AlterConfigs(AlterConfigsResponse),
-    ElectLeaders(ElectLeadersResponse),
-    AlterPartitionReassignments(AlterPartitionReassignmentsResponse),
-    ListPartitionReassignments(ListPartitionReassignmentsResponse),
-    UpdateFeatures(UpdateFeaturesResponse),
-    AssignReplicasToDirs(AssignReplicasToDirsResponse),
-    AlterPartition(AlterPartitionResponse),
-    AllocateProducerIds(AllocateProducerIdsResponse),
-    CreateAcls(CreateAclsResponse),
-    DeleteAcls(DeleteAclsResponse),
-    AlterScramCredentials(AlterUserScramCredentialsResponse),
-    AlterClientQuotas(AlterClientQuotasResponse),
-    AlterMirror(OttlaAlterMirrorResponse),
-    CreateToken(CreateDelegationTokenResponse),
-    RenewToken(RenewDelegationTokenResponse),
-    ExpireToken(ExpireDelegationTokenResponse),
-}
-
 impl CoreTypes for Controller {
     type Command = Command;
     type Response = CommandResponse;
 }
 
-ottla_state_machine::core_requests! { Controller;
-    AllocateProducerIdsRequest => CommandResponse::AllocateProducerIds(AllocateProducerIdsResponse),
-        |it| Command::AllocateProducerIds(it);
-    AlterClientQuotasRequest => CommandResponse::AlterClientQuotas(AlterClientQuotasResponse),
-        |it| Command::AlterClientQuotas(it);
-    AlterConfigsRequest => CommandResponse::AlterConfigs(AlterConfigsResponse), |it| Command::AlterConfigs(it);
-    AlterPartitionRequest => CommandResponse::AlterPartition(AlterPartitionResponse), |it| Command::AlterPartition(it);
-    AlterPartitionReassignmentsRequest
-        => CommandResponse::AlterPartitionReassignments(AlterPartitionReassignmentsResponse),
-        |it| Command::AlterPartitionReassignments(it);
-    AlterUserScramCredentialsRequest => CommandResponse::AlterScramCredentials(AlterUserScramCredentialsResponse),
-        |it| Command::AlterScramCredentials(it);
-    AssignReplicasToDirsRequest => CommandResponse::AssignReplicasToDirs(AssignReplicasToDirsResponse),
-        |it| Command::AssignReplicasToDirs(it);
-    BrokerHeartbeatRequest => CommandResponse::BrokerHeartbeat(BrokerHeartbeatResponse),
-        |it| Command::BrokerHeartbeat(it);
-    BrokerRegistrationRequest => CommandResponse::RegisterBroker(BrokerRegistrationResponse),
-        |it| Command::RegisterBroker(it);
-    ControllerRegistrationRequest => CommandResponse::RegisterController(ControllerRegistrationResponse),
-        |it| Command::RegisterController(it);
-    CreateAclsRequest => CommandResponse::CreateAcls(CreateAclsResponse), |it| Command::CreateAcls(it);
-    CreatePartitionsRequest => CommandResponse::CreatePartitions(CreatePartitionsResponse),
-        |it| Command::CreatePartitions(it);
-    CreateTopicsRequest => CommandResponse::CreateTopics(CreateTopicsResponse), |it| Command::CreateTopics(it);
-    DeleteAclsRequest => CommandResponse::DeleteAcls(DeleteAclsResponse), |it| Command::DeleteAcls(it);
-    DeleteTopicsRequest => CommandResponse::DeleteTopics(DeleteTopicsResponse), |it| Command::DeleteTopics(it);
-    ElectLeadersRequest => CommandResponse::ElectLeaders(ElectLeadersResponse), |it| Command::ElectLeaders(it);
-    IncrementalAlterConfigsRequest => CommandResponse::IncrementalAlterConfigs(IncrementalAlterConfigsResponse),
-        |it| Command::IncrementalAlterConfigs(it);
-    ListPartitionReassignmentsRequest
-        => CommandResponse::ListPartitionReassignments(ListPartitionReassignmentsResponse),
-        |it| Command::ListPartitionReassignments(it);
-    OttlaAlterMirrorRequest => CommandResponse::AlterMirror(OttlaAlterMirrorResponse), |it| Command::AlterMirror(it);
-    UnregisterBrokerRequest => CommandResponse::UnregisterBroker(UnregisterBrokerResponse),
-        |it| Command::UnregisterBroker(it);
-    UnregisterControllerRequest => CommandResponse::UnregisterController(UnregisterControllerResponse),
-        |it| Command::UnregisterController(it);
-    WithPrincipal<CreateDelegationTokenRequest> => CommandResponse::CreateToken(CreateDelegationTokenResponse),
-        |it| Command::CreateToken(it.request, it.client);
-    WithPrincipal<ExpireDelegationTokenRequest> => CommandResponse::ExpireToken(ExpireDelegationTokenResponse),
-        |it| Command::ExpireToken(it.request, it.client);
-    WithPrincipal<RenewDelegationTokenRequest> => CommandResponse::RenewToken(RenewDelegationTokenResponse),
-        |it| Command::RenewToken(it.request, it.client);
-    FeatureUpdate => CommandResponse::UpdateFeatures(UpdateFeaturesResponse),
-        |it| Command::UpdateFeatures(it.request, it.kraft_version);
+/// Defines [`CommandResponse`], and connects each request with its command and its response. Each line is
+/// `Variant(Request) -> Response;`. After `with_fields`, the command holds the named fields of the request.
+macro_rules! requests {
+    (
+        $($name:ident($request:ty) -> $response:ty;)*
+        [with_fields]
+        $($name2:ident($request2:ty: $($field:ident),*) -> $response2:ty;)*
+    ) => {
+        /// The response to a command. Every field is set, even if older versions of the response lack it,
+        /// because encoding drops such fields.
+        #[derive(Clone, Debug, PartialEq)]
+        #[expect(missing_docs, reason = "each answers the command of its name")]
+        pub enum CommandResponse {
+            $($name($response),)*
+            $($name2($response2),)*
+        }
+
+        ottla_state_machine::core_requests! {
+            Controller;
+            $($request => CommandResponse::$name($response), |it| Command::$name(it);)*
+            $($request2 => CommandResponse::$name2($response2), |it| Command::$name2($(it.$field),*);)*
+        }
+    };
+}
+
+requests! {
+    AllocateProducerIds(AllocateProducerIdsRequest) -> AllocateProducerIdsResponse;
+    AlterClientQuotas(AlterClientQuotasRequest) -> AlterClientQuotasResponse;
+    AlterConfigs(AlterConfigsRequest) -> AlterConfigsResponse;
+    AlterPartition(AlterPartitionRequest) -> AlterPartitionResponse;
+    AlterPartitionReassignments(AlterPartitionReassignmentsRequest) -> AlterPartitionReassignmentsResponse;
+    AlterScramCredentials(AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsResponse;
+    AssignReplicasToDirs(AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse;
+    BrokerHeartbeat(BrokerHeartbeatRequest) -> BrokerHeartbeatResponse;
+    RegisterBroker(BrokerRegistrationRequest) -> BrokerRegistrationResponse;
+    RegisterController(ControllerRegistrationRequest) -> ControllerRegistrationResponse;
+    CreateAcls(CreateAclsRequest) -> CreateAclsResponse;
+    CreatePartitions(CreatePartitionsRequest) -> CreatePartitionsResponse;
+    CreateTopics(CreateTopicsRequest) -> CreateTopicsResponse;
+    DeleteAcls(DeleteAclsRequest) -> DeleteAclsResponse;
+    DeleteTopics(DeleteTopicsRequest) -> DeleteTopicsResponse;
+    ElectLeaders(ElectLeadersRequest) -> ElectLeadersResponse;
+    IncrementalAlterConfigs(IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse;
+    ListPartitionReassignments(ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse;
+    AlterMirror(OttlaAlterMirrorRequest) -> OttlaAlterMirrorResponse;
+    UnregisterBroker(UnregisterBrokerRequest) -> UnregisterBrokerResponse;
+    UnregisterController(UnregisterControllerRequest) -> UnregisterControllerResponse;
+    [with_fields]
+    CreateToken(WithPrincipal<CreateDelegationTokenRequest>: request, client)
+        -> CreateDelegationTokenResponse;
+    ExpireToken(WithPrincipal<ExpireDelegationTokenRequest>: request, client)
+        -> ExpireDelegationTokenResponse;
+    RenewToken(WithPrincipal<RenewDelegationTokenRequest>: request, client)
+        -> RenewDelegationTokenResponse;
+    UpdateFeatures(FeatureUpdate: request, kraft_version)
+        -> UpdateFeaturesResponse;
 }
 
 /// A request whose result depends on its sender.

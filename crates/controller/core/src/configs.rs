@@ -7,34 +7,27 @@ pub(crate) mod internal_state;
 mod mirrored;
 mod schema_topic;
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    sync::Arc,
-};
+use std::iter::empty;
 
 use ottla_codec::{
     StrBytes,
     messages::{
-        AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
-        IncrementalAlterConfigsResponse, alter_configs_request, alter_configs_response,
+        alter_configs_request, alter_configs_response,
         incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
         incremental_alter_configs_response::AlterConfigsResourceResponse,
     },
-    persisted::metadata::{ConfigRecord, MetadataRecord},
-    text::wire,
 };
 use ottla_config::{
     BrokerResource, ConfigType, Layers, Scope, outdated, state, table, validate_broker_overrides,
     validate_group_overrides, validate_topic_change,
 };
-use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry, ResourceType};
-use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, State,
     bootstrap::MIN_ISR,
+    duplicates,
     members::clear_elr,
     partitions::UNCLEAN_ELECTION,
+    prelude::*,
     topics::{check_topic_name, protected::check_fixed_configs},
 };
 
@@ -54,11 +47,18 @@ struct ValidationContext {
     layers: Layers,
     /// Number of client metrics patterns that were compiled so far.
     patterns: usize,
+    /// Types and names of the resources that the request lists more than once.
+    duplicates: BTreeSet<(i8, StrBytes)>,
 }
 
 impl ValidationContext {
-    fn new(state: &State) -> Self {
-        Self { layers: state.layers(), patterns: 0 }
+    fn for_request<'a>(state: &State, resources: impl Iterator<Item = (i8, &'a StrBytes)>) -> Self {
+        let duplicates = duplicates(resources).into_iter().map(|(kind, name)| (kind, name.clone()));
+        Self { layers: state.layers(), patterns: 0, duplicates: duplicates.collect() }
+    }
+
+    fn check_unique(&self, kind: i8, name: &StrBytes) -> Result<(), ApiError> {
+        if self.duplicates.contains(&(kind, name.clone())) { Err(duplicate_resource_error()) } else { Ok(()) }
     }
 }
 
@@ -68,79 +68,47 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let mut validation = ValidationContext::new(self.state);
-        let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
-        for resource in &request.resources {
-            *counts.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
-        }
-        let mut response = IncrementalAlterConfigsResponse::default();
-        for resource in &request.resources {
-            let is_duplicate = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if is_duplicate {
-                Err(duplicate_resource_error())
-            } else {
-                incremental_records(self.state, resource, &mut validation)
-            };
-            let (code, message) = self.add_changes(altered, request.validate_only);
-            response.responses.push(
-                AlterConfigsResourceResponse::default()
-                    .with_error_code(code)
-                    .with_error_message(message)
-                    .with_resource_type(resource.resource_type)
-                    .with_resource_name(resource.resource_name.clone()),
-            );
-        }
-        response
+        let names = request.resources.iter().map(|it| (it.resource_type, &it.resource_name));
+        let mut validation = ValidationContext::for_request(self.state, names);
+        let responses = request.resources.iter().map(|resource| {
+            let altered = incremental_records(self.state, resource, &mut validation);
+            let (code, message) = error_fields(altered.map(|it| self.add_changes(it, request.validate_only)));
+            AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+        });
+        IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
     }
 
     /// Replaces the configuration of resources. Configs that the request omits return to their defaults.
     pub(crate) fn alter_configs(&mut self, request: &AlterConfigsRequest) -> AlterConfigsResponse {
-        let mut validation = ValidationContext::new(self.state);
-        let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
-        for resource in &request.resources {
-            *counts.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
-        }
-        let mut response = AlterConfigsResponse::default();
-        for resource in &request.resources {
-            let is_duplicate = counts[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if is_duplicate {
-                Err(duplicate_resource_error())
-            } else {
-                replacement_records(self.state, resource, &mut validation)
-            };
-            let (code, message) = self.add_changes(altered, request.validate_only);
-            response.responses.push(
-                alter_configs_response::AlterConfigsResourceResponse::default()
-                    .with_error_code(code)
-                    .with_error_message(message)
-                    .with_resource_type(resource.resource_type)
-                    .with_resource_name(resource.resource_name.clone()),
-            );
-        }
-        response
+        let names = request.resources.iter().map(|it| (it.resource_type, &it.resource_name));
+        let mut validation = ValidationContext::for_request(self.state, names);
+        let responses = request.resources.iter().map(|resource| {
+            let altered = replacement_records(self.state, resource, &mut validation);
+            let (code, message) = error_fields(altered.map(|it| self.add_changes(it, request.validate_only)));
+            alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+        });
+        AlterConfigsResponse::default().with_responses(responses.collect())
     }
 
-    /// Adds the records of a changed resource, unless the request only validates. Returns code and message
-    /// for the response.
-    fn add_changes(
-        &mut self,
-        altered: Result<Vec<MetadataEntry>, ApiError>,
-        validate_only: bool,
-    ) -> (i16, Option<StrBytes>) {
-        match altered {
-            Ok(records) => {
-                if !validate_only {
-                    if records.iter().any(sets_unclean_election) {
-                        // Leaderless partitions may now elect an unclean leader. Check them at once, not at
-                        // the next interval.
-                        self.schedule_leaderless_elections(true);
-                    }
-                    self.records.extend(records);
-                }
-                (0, None)
-            }
-            Err(error) => (error.code.0, error.message.as_deref().map(wire)),
+    /// Adds the records of a changed resource, unless the request only validates.
+    fn add_changes(&mut self, records: Vec<MetadataEntry>, validate_only: bool) {
+        if validate_only {
+            return;
         }
+        if records.iter().any(sets_unclean_election) {
+            // Leaderless partitions may now elect an unclean leader. Check them at once, not at the next
+            // interval.
+            self.schedule_leaderless_elections(true);
+        }
+        self.records.extend(records);
     }
 }
 
@@ -152,14 +120,6 @@ pub fn duplicate_resource_error() -> ApiError {
 
 fn sets_unclean_election(entry: &MetadataEntry) -> bool {
     matches!(entry.record(), Some(MetadataRecord::Config(config)) if *config.name == *UNCLEAN_ELECTION)
-}
-
-fn invalid_request(message: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_REQUEST, message.into())
-}
-
-fn invalid_config(message: impl Into<String>) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_CONFIG, message.into())
 }
 
 /// Returns the resource that a request names, and the scope of its configs. The resource need not exist,
@@ -176,6 +136,7 @@ fn incremental_records(
     requested: &AlterConfigsResource,
     validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
+    validation.check_unique(requested.resource_type, &requested.resource_name)?;
     check_config_operations(requested)?;
     let (scope, resource) = parse_resource(requested.resource_type, &requested.resource_name)?;
     if internal_state::writes_state(requested) {
@@ -209,7 +170,7 @@ pub(crate) fn alter_values(
     };
     let settings: Vec<ConfigChange> = changes.iter().map(setting).collect();
     let (scope, resource) = parse_resource(kind.0, name)?;
-    validated_records(state, scope, &resource, &settings, &mut ValidationContext::new(state))
+    validated_records(state, scope, &resource, &settings, &mut ValidationContext::for_request(state, empty()))
 }
 
 /// Returns the records that replace a resource's configuration.
@@ -218,10 +179,10 @@ fn replacement_records(
     requested: &alter_configs_request::AlterConfigsResource,
     validation: &mut ValidationContext,
 ) -> Result<Vec<MetadataEntry>, ApiError> {
+    validation.check_unique(requested.resource_type, &requested.resource_name)?;
     let names = requested.configs.iter().map(|config| config.name.as_str());
-    check_distinct(names.clone().collect())?;
     let nulls = requested.configs.iter().filter(|config| config.value.is_none());
-    check_no_nulls(&nulls.map(|config| config.name.as_str()).collect::<Vec<_>>())?;
+    check_keys(names.clone(), nulls.map(|config| config.name.as_str()).collect())?;
     let (scope, resource) = parse_resource(requested.resource_type, &requested.resource_name)?;
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(requested.configs.len());
@@ -285,7 +246,8 @@ fn validated_records(
     // Each record repeats the resource's name, so the records are built only after the checks, which limit
     // the names and keys.
     let written = changes.iter().filter(|change| change.needs_record);
-    let entry = |change: &ConfigChange| state.entry(record(resource, &change.name, change.value.as_deref()));
+    let entry =
+        |change: &ConfigChange| state.entry(config_record(resource, &change.name, change.value.as_deref()));
     let mut records: Vec<MetadataEntry> = written.map(entry).collect();
     if min_isr_changed && state.elr_enabled() {
         records.extend(clear_elr(state, &resource.name));
@@ -309,22 +271,17 @@ fn scope_of(kind: ResourceType) -> Option<Scope> {
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
 pub fn check_config_operations(requested: &AlterConfigsResource) -> Result<(), ApiError> {
-    check_distinct(requested.configs.iter().map(|config| config.name.as_str()).collect())?;
     let without_value =
         |config: &&AlterableConfig| config.config_operation != DELETE && config.value.is_none();
     let nulls = requested.configs.iter().filter(without_value).map(|config| config.name.as_str());
-    check_no_nulls(&nulls.collect::<Vec<_>>())
+    check_keys(requested.configs.iter().map(|config| config.name.as_str()), nulls.collect())
 }
 
-fn check_distinct(mut names: Vec<&str>) -> Result<(), ApiError> {
-    names.sort_unstable();
-    if names.windows(2).any(|pair| pair[0] == pair[1]) {
+/// Refuses a key that is among `names` twice, and the keys in `nulls`, which lack a value.
+fn check_keys<'a>(names: impl Iterator<Item = &'a str>, nulls: Vec<&str>) -> Result<(), ApiError> {
+    if !duplicates(names).is_empty() {
         return Err(invalid_request("Error due to duplicate config keys"));
     }
-    Ok(())
-}
-
-fn check_no_nulls(nulls: &[&str]) -> Result<(), ApiError> {
     if !nulls.is_empty() {
         return Err(invalid_request(format!("Null value not supported for : {}", nulls.join(", "))));
     }
@@ -460,7 +417,7 @@ fn check_values(
     values: &ConfigValues,
     validation: &mut ValidationContext,
 ) -> Result<(), ApiError> {
-    let ValidationContext { layers, patterns } = validation;
+    let ValidationContext { layers, patterns, .. } = validation;
     let checked = outdated::to_check(scope, before, values);
     match scope {
         Scope::Topic => {
@@ -476,11 +433,12 @@ fn check_values(
     }
 }
 
-pub(crate) fn record(resource: &ConfigResource, name: &StrBytes, value: Option<&str>) -> ConfigRecord {
+/// Returns the record that sets a config, or removes it if there is no value.
+pub(crate) fn config_record(resource: &ConfigResource, name: &str, value: Option<&str>) -> ConfigRecord {
     ConfigRecord {
         resource_type: resource.kind.0,
         resource_name: wire(&resource.name),
-        name: name.clone(),
+        name: wire(name),
         value: value.map(wire),
         ..Default::default()
     }

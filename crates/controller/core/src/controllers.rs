@@ -1,19 +1,8 @@
 //! Registration of controllers (KIP-919), and its removal.
 
-use ottla_codec::{
-    messages::{
-        ControllerRegistrationRequest, ControllerRegistrationResponse, UnregisterControllerRequest,
-        UnregisterControllerResponse,
-    },
-    persisted::metadata::{
-        RegisterControllerRecord, UnregisterControllerRecord,
-        register_controller_record::{ControllerEndpoint, ControllerFeature},
-    },
-    text::wire,
-};
-use ottla_types::ErrorCode;
+use ottla_codec::persisted::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
 
-use crate::{DecisionBuilder, releases::levels};
+use crate::prelude::*;
 
 impl DecisionBuilder<'_, '_> {
     /// Records a controller's listeners and supported features. Feature upgrades check these features.
@@ -63,23 +52,23 @@ impl DecisionBuilder<'_, '_> {
         request: &UnregisterControllerRequest,
     ) -> UnregisterControllerResponse {
         let id = request.controller_id;
-        let refusal = if id == self.state.settings.node_id {
-            Some((
-                ErrorCode::INVALID_REQUEST,
-                "Controller cannot unregister itself while it is active.".to_owned(),
-            ))
-        } else if self.state.metadata_version() < levels::CONTROLLER_UNREGISTRATION {
-            let why = "The current MetadataVersion is too old to support controller unregistration.";
-            Some((ErrorCode::UNSUPPORTED_VERSION, why.to_owned()))
-        } else if !self.image().controllers.contains_key(&id) {
-            let why = format!("Controller ID {id} is not currently registered.");
-            Some((ErrorCode::CONTROLLER_ID_NOT_REGISTERED, why))
-        } else {
-            None
-        };
         let response = UnregisterControllerResponse::default().with_error_message(None);
-        if let Some((code, why)) = refusal {
-            return response.with_error_code(code.0).with_error_message(Some(wire(&why)));
+        let refuse = |code: ErrorCode, why: &str| {
+            response.clone().with_error_code(code.0).with_error_message(Some(wire(why)))
+        };
+        if id == self.state.settings.node_id {
+            return refuse(
+                ErrorCode::INVALID_REQUEST,
+                "Controller cannot unregister itself while it is active.",
+            );
+        }
+        if self.state.metadata_version() < levels::CONTROLLER_UNREGISTRATION {
+            let why = "The current MetadataVersion is too old to support controller unregistration.";
+            return refuse(ErrorCode::UNSUPPORTED_VERSION, why);
+        }
+        if !self.image().controllers.contains_key(&id) {
+            let why = format!("Controller ID {id} is not currently registered.");
+            return refuse(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, &why);
         }
         self.add(UnregisterControllerRecord { controller_id: id, ..Default::default() });
         response

@@ -1,18 +1,11 @@
 //! Log directories: the assignment of replicas to them, and their failure (KIP-858, KIP-1066).
 
 use ottla_codec::messages::{
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, assign_replicas_to_dirs_request as request,
-    assign_replicas_to_dirs_response as response,
+    assign_replicas_to_dirs_request as request, assign_replicas_to_dirs_response as response,
 };
-use ottla_metadata::{
-    BrokerRegistration, Topic,
-    directory::{LOST, MIGRATING, UNASSIGNED},
-};
-use ottla_types::{ErrorCode, NodeId, TopicId};
-use std::sync::Arc;
-use uuid::Uuid;
+use ottla_metadata::directory::{LOST, MIGRATING, UNASSIGNED};
 
-use crate::{DecisionBuilder, State, partitions::AffectedPartitions, releases::levels};
+use crate::{leadership::PartitionChangeBuilder, partitions::AffectedPartitions, prelude::*};
 
 /// The setting that lists the log directories of a broker that get no new replicas.
 pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
@@ -69,10 +62,7 @@ impl DecisionBuilder<'_, '_> {
                 partition.is_in_sync(id)
                     && partition.directory_of(id).is_some_and(|dir| failed.contains(&dir))
             };
-            self.change_partitions(&AffectedPartitions {
-                removed_broker: Some(id),
-                ..AffectedPartitions::matching(&is_affected)
-            });
+            self.change_partitions(&AffectedPartitions::removing(id, &is_affected));
         }
         let left = broker.log_dirs.iter().filter(|dir| !failed.contains(dir)).copied().collect();
         self.change_registration(broker, |change| change.log_dirs = left);
@@ -154,9 +144,10 @@ impl DecisionBuilder<'_, '_> {
     /// lead until an unclean shutdown of the broker. A lost log is usually empty when it comes back, even
     /// after a clean shutdown, so such a replica must not be eligible.
     fn remove_from_isr(&mut self, topic: &Topic, index: i32, broker: NodeId, dir: Uuid) {
-        self.change_excluding_leader(topic, index, broker, |change| {
+        let intent = |change: &mut PartitionChangeBuilder<'_>| {
             change.isr.retain(|node| *node != broker);
             change.unclean = (dir == LOST).then_some(broker);
-        });
+        };
+        self.change_with_leader_filter(topic, index, |node| node != broker, intent);
     }
 }

@@ -1,22 +1,12 @@
 //! Leader elections: on an operator's request (KIP-183, KIP-460), and periodic ones.
 
-use std::sync::Arc;
-
-use ottla_codec::{
-    messages::{
-        ElectLeadersRequest, ElectLeadersResponse, TopicName,
-        elect_leaders_response::{PartitionResult, ReplicaElectionResult},
-    },
-    text::wire,
-};
-use ottla_metadata::{Partition, Topic};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 
 use crate::{
-    DecisionBuilder,
     brokers::Timer,
     leadership::{Election, PartitionChangeBuilder},
     partitions::topics_with,
+    prelude::*,
 };
 
 // Election types of the request (KIP-460).
@@ -36,10 +26,7 @@ impl DecisionBuilder<'_, '_> {
         let election = match request.election_type {
             PREFERRED => Ok(Election::Preferred),
             UNCLEAN => Ok(Election::Unclean),
-            other => {
-                let why = format!("Unknown election type {other}");
-                Err(ApiError::new(ErrorCode::INVALID_REQUEST, why))
-            }
+            other => Err(invalid_request(format!("Unknown election type {other}"))),
         };
         let mut response = ElectLeadersResponse::default();
         if let Err(error) = &election {
@@ -185,11 +172,6 @@ impl DecisionBuilder<'_, '_> {
 }
 
 fn result(index: i32, elected: Result<(), ApiError>) -> PartitionResult {
-    let result = PartitionResult::default().with_partition_id(index).with_error_message(None);
-    match elected {
-        Ok(()) => result,
-        Err(error) => {
-            result.with_error_code(error.code.0).with_error_message(error.message.as_deref().map(wire))
-        }
-    }
+    let (code, message) = error_fields(elected);
+    PartitionResult::default().with_partition_id(index).with_error_code(code).with_error_message(message)
 }

@@ -1,24 +1,14 @@
 //! UpdateFeatures: raises finalized levels, and lowers them where no metadata is lost (KIP-584, KIP-778,
 //! KIP-1022).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_codec::{
-    messages::{
-        UpdateFeaturesRequest, UpdateFeaturesResponse, update_features_response::UpdatableFeatureResult,
-    },
-    persisted::metadata::{ConfigRecord, FeatureLevelRecord},
-    text::wire,
+use ottla_codec::messages::{
+    update_features_request::FeatureUpdateKey, update_features_response::UpdatableFeatureResult,
 };
-use ottla_metadata::{ConfigResource, FeatureRange, MetadataEntry, ResourceType, feature};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_metadata::FeatureRange;
 
 use crate::{
-    DecisionBuilder, LATEST, MIN_RELEASE_FOR_ELR, RELEASES, Release,
-    bootstrap::MIN_ISR,
-    members::clear_elr,
-    releases::{MIN_RELEASE_FOR_DYNAMIC_QUORUM, levels},
-    settings::supported_features,
+    LATEST, MIN_RELEASE_FOR_ELR, RELEASES, Release, bootstrap::MIN_ISR, configs::config_record,
+    members::clear_elr, prelude::*, releases::MIN_RELEASE_FOR_DYNAMIC_QUORUM, settings::supported_features,
 };
 
 // Upgrade types of the request (KIP-584).
@@ -46,14 +36,7 @@ impl DecisionBuilder<'_, '_> {
                 // Each check scans all nodes, so a repeated update is not checked again.
                 Ok(())
             } else if is_raft {
-                check_dynamic_quorum(level, kraft_version, &proposed).and_then(|()| {
-                    self.check_kraft_version_update(
-                        level,
-                        update.upgrade_type,
-                        kraft_version,
-                        request.validate_only,
-                    )
-                })
+                self.check_kraft_version_update(update, kraft_version, request.validate_only, &proposed)
             } else {
                 self.check_feature_update(&update.feature, level, update.upgrade_type, &proposed)
             };
@@ -88,7 +71,7 @@ impl DecisionBuilder<'_, '_> {
         if !request.validate_only {
             self.records.append(&mut records);
         }
-        let success_result = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
+        let success_result = |update: &FeatureUpdateKey| {
             // On success, Kafka returns the message "NONE" rather than null.
             UpdatableFeatureResult::default()
                 .with_feature(update.feature.clone())
@@ -125,12 +108,14 @@ impl DecisionBuilder<'_, '_> {
     /// Checks a change of `kraft.version`. Raft makes the change; the level can only go up.
     fn check_kraft_version_update(
         &self,
-        level: i16,
-        upgrade_type: i8,
+        update: &FeatureUpdateKey,
         current: i16,
         validate_only: bool,
+        proposed: &BTreeMap<&str, i16>,
     ) -> Result<(), ApiError> {
-        self.check_update(feature::KRAFT_VERSION, level, upgrade_type, current)?;
+        let level = update.max_version_level;
+        check_dynamic_quorum(level, current, proposed)?;
+        self.check_update(feature::KRAFT_VERSION, level, update.upgrade_type, current)?;
         if level < current {
             return refused(feature::KRAFT_VERSION, level, "Can't downgrade the version of this feature.");
         }
@@ -216,26 +201,20 @@ impl DecisionBuilder<'_, '_> {
     /// all brokers (KIP-966).
     fn pin_min_isr(&self) -> Vec<MetadataEntry> {
         let configs = &self.image().configs;
-        let record = |resource: &str, value: Option<String>| {
-            self.state.entry(ConfigRecord {
-                resource_type: ResourceType::BROKER.0,
-                resource_name: wire(resource),
-                name: wire(MIN_ISR),
-                value: value.as_deref().map(wire),
-                ..Default::default()
-            })
+        let record = |resource: &ConfigResource, value: Option<&str>| {
+            self.state.entry(config_record(resource, MIN_ISR, value))
         };
         let mut records = Vec::new();
         if !configs.broker_default().contains_key(MIN_ISR) {
             let fixed = self.state.settings.config.topic_defaults.min_insync_replicas;
-            records.push(record("", Some(fixed.to_string())));
+            records.push(record(&ConfigResource::broker_default(), Some(&fixed.to_string())));
         }
         let is_single_broker =
             |resource: &ConfigResource| resource.kind == ResourceType::BROKER && !resource.name.is_empty();
         let set = configs
             .iter()
             .filter(|(resource, values)| is_single_broker(resource) && values.contains_key(MIN_ISR));
-        records.extend(set.map(|(resource, _)| record(&resource.name, None)));
+        records.extend(set.map(|(resource, _)| record(resource, None)));
         records
     }
 }

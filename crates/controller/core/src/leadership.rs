@@ -20,15 +20,13 @@
 //! disk hangs or while it repairs the log, by reporting the reserved log directory id [`INELIGIBLE`], and the
 //! replica then counts as offline.
 
-use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::{
-    LeaderRecoveryState, Partition,
+    LeaderRecoveryState,
     directory::{INELIGIBLE, MIGRATING},
 };
-use ottla_types::{NO_LEADER, NodeId, TopicId};
-use uuid::Uuid;
+use ottla_types::NO_LEADER;
 
-use crate::releases::levels;
+use crate::prelude::*;
 
 /// Value of `leader` in a change record that keeps the leader and its epoch.
 pub(crate) const SAME_LEADER: NodeId = -2;

@@ -33,6 +33,7 @@
 //! | `quotas` | quotas of clients |
 //! | `bootstrap` | first records of a new cluster |
 //! | `audit` | lines of the audit log about each decision |
+//! | `errors`, `prelude` | errors and imports that many modules share |
 
 mod acls;
 mod alter_partition;
@@ -44,6 +45,7 @@ mod configs;
 mod controllers;
 mod directories;
 mod elections;
+mod errors;
 mod features;
 mod invariants;
 mod leadership;
@@ -52,6 +54,7 @@ mod mirrors;
 mod no_op;
 mod partitions;
 mod placement;
+mod prelude;
 mod producer_ids;
 mod quotas;
 mod reachability;
@@ -63,11 +66,12 @@ mod settings;
 mod tokens;
 mod topics;
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Image, MetadataEntry, feature};
 use ottla_state_machine::{AuditLine, Ctx, Decision, RequestToken, StateMachine};
 use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
-use std::sync::Arc;
 use uuid::Uuid;
 
 use brokers::ReplacedDirs;
@@ -145,7 +149,7 @@ impl State {
 
     /// Returns a record in the version that the finalized `metadata.version` requires.
     fn entry(&self, record: impl Into<MetadataRecord>) -> MetadataEntry {
-        MetadataEntry::at_level(record, self.image.feature_level(feature::METADATA_VERSION))
+        MetadataEntry::at_level(record, self.metadata_version())
     }
 
     fn elr_enabled(&self) -> bool {
@@ -256,101 +260,65 @@ impl DecisionBuilder<'_, '_> {
 
     /// Dispatches a command. Returns `None` for commands that carry no request and so have no response.
     fn execute(&mut self, command: Command) -> Option<CommandResponse> {
-        Some(match command {
-            Command::Activate => {
-                self.activate();
-                return None;
-            }
-            Command::FenceStale(broker) => {
-                self.fence_stale(broker);
-                return None;
-            }
+        use CommandResponse as R;
+        let mut response = None;
+        let mut reply = |with| response = Some(with);
+        match command {
+            Command::Activate => self.activate(),
+            Command::FenceStale(broker) => self.fence_stale(broker),
             Command::BrokerLost { id, epoch, since, evidence } => {
-                self.on_broker_lost(id, epoch, since, evidence);
-                return None;
+                self.on_broker_lost(id, epoch, since, evidence)
             }
-            Command::ElectPreferredLeaders => {
-                self.elect_preferred_leaders();
-                return None;
+            Command::ElectPreferredLeaders => self.elect_preferred_leaders(),
+            Command::ElectLeaderless => self.elect_leaderless(),
+            Command::UncleanRecovery => self.recover(),
+            Command::WriteNoOp => self.write_no_op(),
+            Command::RemoveExpiredTokens => self.remove_expired_tokens(),
+            Command::RegisterBroker(it) => reply(R::RegisterBroker(self.register_broker(&it))),
+            Command::UnregisterBroker(it) => reply(R::UnregisterBroker(self.unregister_broker(&it))),
+            Command::BrokerHeartbeat(it) => reply(R::BrokerHeartbeat(self.heartbeat(&it))),
+            Command::RegisterController(it) => reply(R::RegisterController(self.register_controller(&it))),
+            Command::CreateTopics(it) => reply(R::CreateTopics(self.create_topics(&it))),
+            Command::DeleteTopics(it) => reply(R::DeleteTopics(self.delete_topics(&it))),
+            Command::CreatePartitions(it) => reply(R::CreatePartitions(self.create_partitions(&it))),
+            Command::IncrementalAlterConfigs(it) => {
+                reply(R::IncrementalAlterConfigs(self.incremental_alter_configs(&it)))
             }
-            Command::ElectLeaderless => {
-                self.elect_leaderless();
-                return None;
+            Command::UnregisterController(it) => {
+                reply(R::UnregisterController(self.unregister_controller(&it)))
             }
-            Command::UncleanRecovery => {
-                self.recover();
-                return None;
+            Command::AlterConfigs(it) => reply(R::AlterConfigs(self.alter_configs(&it))),
+            Command::ElectLeaders(it) => reply(R::ElectLeaders(self.elect_leaders(&it))),
+            Command::AlterPartitionReassignments(it) => {
+                reply(R::AlterPartitionReassignments(self.alter_reassignments(&it)))
             }
-            Command::WriteNoOp => {
-                self.write_no_op();
-                return None;
+            Command::ListPartitionReassignments(it) => {
+                reply(R::ListPartitionReassignments(list_reassignments(&self.state.image, &it)))
             }
-            Command::RemoveExpiredTokens => {
-                self.remove_expired_tokens();
-                return None;
+            Command::UpdateFeatures(it, kraft_version) => {
+                reply(R::UpdateFeatures(self.update_features(&it, kraft_version)))
             }
-            Command::RegisterBroker(request) => {
-                CommandResponse::RegisterBroker(self.register_broker(&request))
+            Command::AssignReplicasToDirs(it) => {
+                reply(R::AssignReplicasToDirs(self.assign_replicas_to_dirs(&it)))
             }
-            Command::UnregisterBroker(request) => {
-                CommandResponse::UnregisterBroker(self.unregister_broker(&request))
+            Command::AlterPartition(it) => reply(R::AlterPartition(self.alter_partition(&it))),
+            Command::CreateAcls(it) => reply(R::CreateAcls(self.create_acls(&it))),
+            Command::DeleteAcls(it) => reply(R::DeleteAcls(self.delete_acls(&it))),
+            Command::AllocateProducerIds(it) => {
+                reply(R::AllocateProducerIds(self.allocate_producer_ids(&it)))
             }
-            Command::BrokerHeartbeat(request) => CommandResponse::BrokerHeartbeat(self.heartbeat(&request)),
-            Command::RegisterController(request) => {
-                CommandResponse::RegisterController(self.register_controller(&request))
+            Command::CreateToken(it, client) => reply(R::CreateToken(self.create_token(&it, &client))),
+            Command::RenewToken(it, client) => reply(R::RenewToken(self.renew_token(&it, &client))),
+            Command::ExpireToken(it, client) => reply(R::ExpireToken(self.expire_token(&it, &client))),
+            Command::AlterScramCredentials(it) => {
+                reply(R::AlterScramCredentials(self.alter_scram_credentials(&it)))
             }
-            Command::CreateTopics(request) => CommandResponse::CreateTopics(self.create_topics(&request)),
-            Command::DeleteTopics(request) => CommandResponse::DeleteTopics(self.delete_topics(&request)),
-            Command::CreatePartitions(request) => {
-                CommandResponse::CreatePartitions(self.create_partitions(&request))
-            }
-            Command::IncrementalAlterConfigs(request) => {
-                CommandResponse::IncrementalAlterConfigs(self.incremental_alter_configs(&request))
-            }
-            Command::UnregisterController(request) => {
-                CommandResponse::UnregisterController(self.unregister_controller(&request))
-            }
-            Command::AlterConfigs(request) => CommandResponse::AlterConfigs(self.alter_configs(&request)),
-            Command::ElectLeaders(request) => CommandResponse::ElectLeaders(self.elect_leaders(&request)),
-            Command::AlterPartitionReassignments(request) => {
-                CommandResponse::AlterPartitionReassignments(self.alter_reassignments(&request))
-            }
-            Command::ListPartitionReassignments(request) => {
-                CommandResponse::ListPartitionReassignments(list_reassignments(&self.state.image, &request))
-            }
-            Command::UpdateFeatures(request, kraft_version) => {
-                CommandResponse::UpdateFeatures(self.update_features(&request, kraft_version))
-            }
-            Command::AssignReplicasToDirs(request) => {
-                CommandResponse::AssignReplicasToDirs(self.assign_replicas_to_dirs(&request))
-            }
-            Command::AlterPartition(request) => {
-                CommandResponse::AlterPartition(self.alter_partition(&request))
-            }
-            Command::CreateAcls(request) => CommandResponse::CreateAcls(self.create_acls(&request)),
-            Command::DeleteAcls(request) => CommandResponse::DeleteAcls(self.delete_acls(&request)),
-            Command::AllocateProducerIds(request) => {
-                CommandResponse::AllocateProducerIds(self.allocate_producer_ids(&request))
-            }
-            Command::CreateToken(request, client) => {
-                CommandResponse::CreateToken(self.create_token(&request, &client))
-            }
-            Command::RenewToken(request, client) => {
-                CommandResponse::RenewToken(self.renew_token(&request, &client))
-            }
-            Command::ExpireToken(request, client) => {
-                CommandResponse::ExpireToken(self.expire_token(&request, &client))
-            }
-            Command::AlterScramCredentials(request) => {
-                CommandResponse::AlterScramCredentials(self.alter_scram_credentials(&request))
-            }
-            Command::AlterClientQuotas(request) => {
-                CommandResponse::AlterClientQuotas(self.alter_client_quotas(&request))
-            }
-            Command::AlterMirror(request) => CommandResponse::AlterMirror(self.alter_mirror(&request)),
+            Command::AlterClientQuotas(it) => reply(R::AlterClientQuotas(self.alter_client_quotas(&it))),
+            Command::AlterMirror(it) => reply(R::AlterMirror(self.alter_mirror(&it))),
             Command::Metered(client, command) => return self.execute_metered(client, *command),
             Command::WithSender(_, command) => return self.execute(*command),
-        })
+        }
+        response
     }
 }
 
@@ -358,4 +326,10 @@ impl DecisionBuilder<'_, '_> {
 /// for each partition.
 fn truncate_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(500)]
+}
+
+/// Returns the items that occur more than once.
+fn duplicates<T: Ord + Copy>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    items.into_iter().filter(|item| !seen.insert(*item)).collect()
 }

@@ -16,16 +16,9 @@
 //! Both kinds of ELR are only valid for the `min.insync.replicas` under which they were built, so
 //! [`clear_elr`] updates them when that setting changes.
 
-use ottla_codec::{
-    persisted::metadata::{ClearElrRecord, PartitionChangeRecord},
-    text::wire,
-};
-use ottla_metadata::{MetadataEntry, Partition};
-use ottla_types::NodeId;
-
 use crate::{
-    State,
     leadership::{ElectionConfig, SAME_LEADER},
+    prelude::*,
 };
 
 impl ElectionConfig {
@@ -34,8 +27,7 @@ impl ElectionConfig {
     /// This repeats the leader's own rule, which does not count the new replicas of a reassignment that are
     /// still catching up. Without the ELR feature, a leader on an older Kafka broker commits with any ISR.
     pub(crate) fn can_commit(&self, partition: &Partition) -> bool {
-        let required =
-            self.min_isr.min(partition.replicas.len() - partition.adding_replicas_catching_up().count());
+        let required = partition.effective_min_isr(self.min_isr);
         !partition.isr.is_empty() && (!self.elr_enabled || partition.isr.len() >= required)
     }
 

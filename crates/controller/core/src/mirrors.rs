@@ -16,26 +16,16 @@
 
 mod topics;
 
-use ottla_codec::{
-    messages::{
-        CreateAclsRequest, OttlaAlterMirrorRequest, OttlaAlterMirrorResponse,
-        create_acls_request::AclCreation,
-    },
-    persisted::metadata::{MetadataRecord, RemoveAccessControlEntryRecord},
-    text::wire,
-};
+use ottla_codec::messages::create_acls_request::AclCreation;
 use ottla_config::{mirror::TOPIC, state::StateWrite};
-use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry, ResourceType};
 use ottla_mirror_state::{
     Acl, AlterMirrorRequest, MirrorChange, Settings, Values, from_json,
     stored::{self, MIRRORS, Mirror},
 };
-use ottla_types::{ApiError, ErrorCode};
-use uuid::Uuid;
 
 use crate::{
-    DecisionBuilder,
     configs::{alter_values, internal_state},
+    prelude::*,
     truncate_name,
 };
 
@@ -50,10 +40,6 @@ const MAX_ACL_CHARS: usize = 200;
 
 type MirrorResult = Result<(), ApiError>;
 
-fn refusal(text: String) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_REQUEST, text)
-}
-
 /// Converts an error code and message from the response of a nested request into a result.
 fn outcome(code: i16, message: Option<&str>) -> MirrorResult {
     if code == 0 {
@@ -66,7 +52,7 @@ fn outcome(code: i16, message: Option<&str>) -> MirrorResult {
 impl DecisionBuilder<'_, '_> {
     /// Applies a change of a mirror atomically: on an error, no records are written.
     pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaAlterMirrorResponse {
-        let altered = from_json(&request.json).map_err(refusal).and_then(|it| self.change_mirror(it));
+        let altered = from_json(&request.json).map_err(invalid_request).and_then(|it| self.change_mirror(it));
         let Err(error) = altered else { return OttlaAlterMirrorResponse::default() };
         self.records.clear();
         OttlaAlterMirrorResponse::default()
@@ -82,7 +68,7 @@ impl DecisionBuilder<'_, '_> {
         let Some(mirror) = Mirror::find(self.image(), &name)? else {
             return match change {
                 MirrorChange::Create(values, cluster_id) => self.create_mirror(&name, &values, &cluster_id),
-                _ => Err(refusal(format!("there is no mirror {}. See --list", truncate_name(&name)))),
+                _ => Err(invalid_request(format!("there is no mirror {}. See --list", truncate_name(&name)))),
             };
         };
         match change {
@@ -93,13 +79,13 @@ impl DecisionBuilder<'_, '_> {
                 Ok(())
             }
             MirrorChange::Create(..) => {
-                Err(refusal(format!("the mirror {name} exists. Use --alter or --start")))
+                Err(invalid_request(format!("the mirror {name} exists. Use --alter or --start")))
             }
             MirrorChange::Alter(values, id) if id == mirror.cluster_id => {
                 self.pause_excluded_topics(&name, &mirror.values, &values)?;
                 self.set_mirror_values(&name, &mirror.values, &values)
             }
-            MirrorChange::Alter(..) => Err(refusal(format!(
+            MirrorChange::Alter(..) => Err(invalid_request(format!(
                 "the mirror {name} copies cluster {}. Create another mirror for another cluster",
                 mirror.cluster_id
             ))),
@@ -109,7 +95,7 @@ impl DecisionBuilder<'_, '_> {
             MirrorChange::Resume(topics) => self.resume_mirror_topics(&name, &mirror.values, &topics),
             MirrorChange::Stop(topics) => self.stop_mirror_topics(&name, &topics),
             // A stopped mirror refuses the remaining changes, which synchronize this cluster with the source.
-            _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
+            _ if mirror.is_stopped => Err(invalid_request(format!("the mirror {name} has stopped"))),
             MirrorChange::CopyTopic(topic) => self.sync_mirror_topic(&name, &topic),
             MirrorChange::SetAside(topics) => self.set_topics_aside(&name, topics),
             MirrorChange::Doubt(topics) => self.doubt_mirror_topics(&name, &topics),
@@ -119,7 +105,7 @@ impl DecisionBuilder<'_, '_> {
             }
             MirrorChange::RaiseEpochs(partitions) => self.raise_mirror_epochs(&name, &partitions),
             MirrorChange::AddAcls(_) | MirrorChange::RemoveAcls(_) if mirror.has_cut_over => {
-                Err(refusal("they no longer follow the source, because a topic has been cut over".to_owned()))
+                Err(invalid_request("they no longer follow the source, because a topic has been cut over"))
             }
             MirrorChange::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
             MirrorChange::RemoveAcls(ids) => self.remove_copied_acls(&name, mirror.acl_tag, ids),
@@ -129,16 +115,18 @@ impl DecisionBuilder<'_, '_> {
     fn create_mirror(&mut self, name: &str, values: &Values, cluster_id: &str) -> MirrorResult {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         if !(1..=MAX_NAME).contains(&name.len()) || !name.bytes().all(is_allowed) {
-            return Err(refusal(format!("a mirror name needs 1 to {MAX_NAME} letters, digits, - and _")));
+            return Err(invalid_request(format!(
+                "a mirror name needs 1 to {MAX_NAME} letters, digits, - and _"
+            )));
         }
         if cluster_id.len() > MAX_NAME {
-            return Err(refusal(format!("the source's cluster id is longer than {MAX_NAME} bytes")));
+            return Err(invalid_request(format!("the source's cluster id is longer than {MAX_NAME} bytes")));
         }
         if Mirror::names(self.image()).len() >= MAX_MIRRORS {
-            return Err(refusal(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
+            return Err(invalid_request(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
         }
         self.check_all_support_mirrors()?;
-        Settings::parse(values).map_err(refusal)?;
+        Settings::parse(values).map_err(invalid_request)?;
         self.set_mirror_values(name, &Values::new(), values)?;
         self.leave_old_producer_ids();
         let (acl_tag, _) = self.new_id().as_u64_pair();
@@ -152,7 +140,7 @@ impl DecisionBuilder<'_, '_> {
             return Ok(());
         };
         let id = broker.id;
-        Err(refusal(format!(
+        Err(invalid_request(format!(
             "broker {id} runs Kafka, which would write into mirror topics. Move it to Ottla first"
         )))
     }
@@ -185,7 +173,7 @@ impl DecisionBuilder<'_, '_> {
                 continue;
             };
             if topic_mirror.state.follows_source() {
-                return Err(refusal(format!(
+                return Err(invalid_request(format!(
                     "the topic {} is still mirrored. Use --stop --drain first",
                     topic.name
                 )));

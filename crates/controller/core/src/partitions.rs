@@ -15,17 +15,16 @@
 //! offline. Its broker sets that mark, which is the reserved log directory id [`INELIGIBLE`], while its disk
 //! hangs or while it repairs the log.
 
-use std::sync::Arc;
-
 use ottla_config::Layers;
-use ottla_metadata::{Image, Partition, Topic, directory::INELIGIBLE};
-use ottla_types::{NodeId, TopicId, TopicPartitionId};
+use ottla_metadata::directory::INELIGIBLE;
+use ottla_types::TopicPartitionId;
 
 use crate::{
-    DecisionBuilder, State,
+    SoftState,
     bootstrap::MIN_ISR,
     invariants::broken_by,
     leadership::{ElectionConfig, PartitionChangeBuilder},
+    prelude::*,
     recovery::Recovery,
 };
 
@@ -52,6 +51,11 @@ impl<'a> AffectedPartitions<'a> {
     /// Selects partitions for an event that does not change the availability of any broker.
     pub(crate) fn matching(filter: &'a dyn Fn(&Partition) -> bool) -> Self {
         Self { filter, removed_broker: None, unclean: &|_| false, unfenced_broker: None, limit: usize::MAX }
+    }
+
+    /// Selects partitions from whose ISRs and leaderships a broker is removed.
+    pub(crate) fn removing(broker: NodeId, filter: &'a dyn Fn(&Partition) -> bool) -> Self {
+        Self { removed_broker: Some(broker), ..Self::matching(filter) }
     }
 }
 
@@ -151,17 +155,6 @@ impl DecisionBuilder<'_, '_> {
         self.change_with_leader_filter(topic, index, |_| true, intent)
     }
 
-    /// Like [`Self::change_partition`], but `without` may not lead even if that broker is active.
-    pub(crate) fn change_excluding_leader(
-        &mut self,
-        topic: &Topic,
-        index: i32,
-        without: NodeId,
-        intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
-    ) -> Option<Arc<Partition>> {
-        self.change_with_leader_filter(topic, index, |node| node != without, intent)
-    }
-
     /// Changes one partition, and remembers its new state for the rest of the decision. Only brokers for
     /// which `is_allowed_leader` returns true can lead.
     pub(crate) fn change_with_leader_filter(
@@ -174,28 +167,9 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let old = self.partition(topic, index)?;
         let config = self.election_config(topic);
-        let reports = &self.soft_state.recovery;
         let id = TopicPartitionId { topic: topic.id, partition: index };
-        let may_lead = |node| {
-            is_allowed_leader(node)
-                && state.is_active(node)
-                && log_may_lead(&state.image, reports, id, &old, node)
-        };
-        let new_dir = |node| state.new_dir(node);
-        let unreachable_count =
-            |node| self.soft_state.reachability.unreachable_count(state, &old.replicas, node);
-        let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
-        let may_be_dead = |node| reports.may_be_dead(node);
-        let mut change = PartitionChangeBuilder::new(&old, config, &may_lead, &new_dir);
-        change.may_be_dead = &may_be_dead;
-        change.is_active = &is_active;
-        change.unreachable_count = &unreachable_count;
-        change.reports_syncs = &reports_syncs;
-        change.waits_for_reports = reports.waits_for_reports(&old);
-        intent(&mut change);
-        let record = change.record(topic.id, index)?;
-        debug_assert_eq!(broken_by(&old, &record), None, "{old:?} gets {record:?}");
+        let record = self.change_record(id, &old, config, &is_active, is_allowed_leader, intent)?;
         let mut after = Partition::clone(&old);
         after.apply(&record);
         self.records.push(state.entry(record));
@@ -212,7 +186,6 @@ impl DecisionBuilder<'_, '_> {
             Some(node) != affected.removed_broker
                 && (Some(node) == affected.unfenced_broker || state.is_active(node))
         };
-        let new_dir = |node| state.new_dir(node);
         let mut changed_count = 0;
         for topic in topics_with(&state.image, affected.filter) {
             let config = self.election_config(topic);
@@ -220,30 +193,52 @@ impl DecisionBuilder<'_, '_> {
                 if changed_count == affected.limit {
                     return true;
                 }
-                let reports = &self.soft_state.recovery;
                 let id = TopicPartitionId { topic: topic.id, partition: index };
-                let may_lead =
-                    |node| is_available(node) && log_may_lead(&state.image, reports, id, partition, node);
-                let unreachable_count =
-                    |node| self.soft_state.reachability.unreachable_count(state, &partition.replicas, node);
-                let reports_syncs = |node| state.runs_ottla(node);
-                let may_be_dead = |node| reports.may_be_dead(node);
-                let mut change = PartitionChangeBuilder::new(partition, config, &may_lead, &new_dir);
-                change.may_be_dead = &may_be_dead;
-                change.is_active = &is_available;
-                change.unreachable_count = &unreachable_count;
-                change.reports_syncs = &reports_syncs;
-                change.waits_for_reports = reports.waits_for_reports(partition);
-                change.isr.retain(|node| Some(*node) != affected.removed_broker);
-                change.unclean = if (affected.unclean)(partition) { affected.removed_broker } else { None };
-                if let Some(record) = change.record(topic.id, index) {
-                    debug_assert_eq!(broken_by(partition, &record), None, "{partition:?} gets {record:?}");
+                let intent = |change: &mut PartitionChangeBuilder<'_>| {
+                    change.isr.retain(|node| Some(*node) != affected.removed_broker);
+                    change.unclean =
+                        if (affected.unclean)(partition) { affected.removed_broker } else { None };
+                };
+                if let Some(record) =
+                    self.change_record(id, partition, config, &is_available, |_| true, intent)
+                {
                     changed_count += 1;
                     self.records.push(state.entry(record));
                 }
             }
         }
         false
+    }
+
+    /// Returns the record for a change of one partition; `None` if nothing changes.
+    fn change_record(
+        &self,
+        id: TopicPartitionId,
+        old: &Partition,
+        config: ElectionConfig,
+        is_active: &dyn Fn(NodeId) -> bool,
+        is_allowed_leader: impl Fn(NodeId) -> bool,
+        intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
+    ) -> Option<PartitionChangeRecord> {
+        let state = self.state;
+        let SoftState { recovery: reports, reachability, .. } = &*self.soft_state;
+        let may_lead = |node| {
+            is_allowed_leader(node) && is_active(node) && log_may_lead(&state.image, reports, id, old, node)
+        };
+        let new_dir = |node| state.new_dir(node);
+        let unreachable_count = |node| reachability.unreachable_count(state, &old.replicas, node);
+        let reports_syncs = |node| state.runs_ottla(node);
+        let may_be_dead = |node| reports.may_be_dead(node);
+        let mut change = PartitionChangeBuilder::new(old, config, &may_lead, &new_dir);
+        change.may_be_dead = &may_be_dead;
+        change.is_active = is_active;
+        change.unreachable_count = &unreachable_count;
+        change.reports_syncs = &reports_syncs;
+        change.waits_for_reports = reports.waits_for_reports(old);
+        intent(&mut change);
+        let record = change.record(id.topic, id.partition)?;
+        debug_assert_eq!(broken_by(old, &record), None, "{old:?} gets {record:?}");
+        Some(record)
     }
 }
 

@@ -6,13 +6,9 @@
 //! their last blocks. The first block of each controller term therefore begins after a random distance, which
 //! is very large while the cluster only has [old ids](is_old_producer_id).
 
-use ottla_codec::{
-    messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse},
-    persisted::metadata::ProducerIdsRecord,
-};
-use ottla_types::{ErrorCode, MIN_PRODUCER_ID, ProducerId, is_old_producer_id};
+use ottla_types::{MIN_PRODUCER_ID, ProducerId, is_old_producer_id};
 
-use crate::DecisionBuilder;
+use crate::prelude::*;
 
 /// Number of ids in a block, as in Kafka.
 pub const BLOCK_LEN: i32 = 1000;

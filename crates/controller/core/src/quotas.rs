@@ -1,21 +1,17 @@
 //! AlterClientQuotas (KIP-546, KIP-612), and the quota for new and deleted partitions (KIP-599).
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, HashSet};
-
 use ottla_codec::{
     messages::{
-        AlterClientQuotasRequest, AlterClientQuotasResponse,
         alter_client_quotas_request::EntryData as RequestEntry, alter_client_quotas_response as answered,
     },
-    persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
-    text::wire,
+    persisted::metadata::client_quota_record::EntityData,
 };
 use ottla_metadata::QuotaEntity;
 use ottla_security_core::quotas::{Requester, Window};
-use ottla_types::{ApiError, ErrorCode, java_string_hash};
+use ottla_types::java_string_hash;
 
-use crate::{Command, CommandResponse, DecisionBuilder};
+use crate::{Command, CommandResponse, prelude::*};
 
 /// Maximum number of values that one request may change, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
@@ -94,7 +90,7 @@ impl DecisionBuilder<'_, '_> {
                 let large = "Unable to perform excessively large batch operation.";
                 Err(ApiError::new(ErrorCode::POLICY_VIOLATION, large))
             } else if outcomes.contains_key(&entity) || !requested.ops.iter().all(|op| keys.insert(&op.key)) {
-                Err(invalid(format!("Ignoring duplicate entity {}", show(&entity))))
+                Err(invalid_request(format!("Ignoring duplicate entity {}", show(&entity))))
             } else {
                 self.quota_records(&entity, requested).map(|records| {
                     if !request.validate_only {
@@ -105,13 +101,13 @@ impl DecisionBuilder<'_, '_> {
             outcomes.insert(entity, outcome);
         }
         let entries = outcomes.into_iter().map(|(entity, outcome)| {
-            let error = outcome.err().unwrap_or(ErrorCode::NONE.into());
+            let (code, message) = error_fields(outcome);
             let part = |(kind, name): (&str, Option<&str>)| {
                 answered::EntityData::default().with_entity_type(wire(kind)).with_entity_name(name.map(wire))
             };
             answered::EntryData::default()
-                .with_error_code(error.code.0)
-                .with_error_message(error.message.as_deref().map(wire))
+                .with_error_code(code)
+                .with_error_message(message)
                 .with_entity(entity.into_iter().map(part).collect())
         });
         AlterClientQuotasResponse::default().with_entries(entries.collect())
@@ -151,10 +147,6 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-fn invalid(message: String) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_REQUEST, message)
-}
-
 /// Returns the parts of an entity in the order of Java's hash map. Kafka checks and shows them in this order.
 fn in_java_order<'a>(entity: &Entity<'a>) -> Vec<(&'a str, Option<&'a str>)> {
     let size = entity.len().next_power_of_two();
@@ -177,23 +169,23 @@ fn show(entity: &Entity<'_>) -> String {
 /// Checks the types and names of an entity, in Kafka's order.
 fn check_entity(entity: &Entity<'_>) -> Result<(), ApiError> {
     if entity.is_empty() {
-        return Err(invalid("Invalid empty client quota entity".into()));
+        return Err(invalid_request("Invalid empty client quota entity"));
     }
     for (kind, name) in in_java_order(entity) {
         if !matches!(kind, "user" | "client-id" | "ip") {
-            return Err(invalid(format!("Unhandled client quota entity type: {kind}")));
+            return Err(invalid_request(format!("Unhandled client quota entity type: {kind}")));
         }
         if name == Some("") {
-            return Err(invalid(format!("Empty {kind} not supported")));
+            return Err(invalid_request(format!("Empty {kind} not supported")));
         }
     }
     match entity.get("ip") {
-        Some(_) if entity.len() > 1 => Err(invalid(
+        Some(_) if entity.len() > 1 => Err(invalid_request(
             // Kafka's text lacks a space, too.
-            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId".into(),
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
         )),
         Some(Some(name)) if name.parse::<IpAddr>().is_err() => {
-            Err(invalid(format!("{name} is not a valid IP or resolvable host.")))
+            Err(invalid_request(format!("{name} is not a valid IP or resolvable host.")))
         }
         _ => Ok(()),
     }
@@ -207,18 +199,18 @@ fn check_value(is_address: bool, key: &str, value: f64) -> Result<(), ApiError> 
             QuotaValueType::Integer(i64::MAX as f64, "a LONG")
         }
         "request_percentage" | "controller_mutation_rate" if !is_address => QuotaValueType::Any,
-        _ => return Err(invalid(format!("Invalid configuration key {key}"))),
+        _ => return Err(invalid_request(format!("Invalid configuration key {key}"))),
     };
     // NaN passes these checks, as in Kafka, and means no limit.
     if value <= 0.0 {
-        return Err(invalid(format!("Quota {key} must be greater than 0")));
+        return Err(invalid_request(format!("Quota {key} must be greater than 0")));
     }
     match number {
         QuotaValueType::Integer(most, name) if value > most => {
-            Err(invalid(format!("Proposed value for {key} is too large for {name}.")))
+            Err(invalid_request(format!("Proposed value for {key} is too large for {name}.")))
         }
         QuotaValueType::Integer(..) if (value % 1.0).abs() > 1e-6 => {
-            Err(invalid(format!("{key} cannot be a fractional value.")))
+            Err(invalid_request(format!("{key} cannot be a fractional value.")))
         }
         _ => Ok(()),
     }

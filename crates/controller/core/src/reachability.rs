@@ -19,17 +19,13 @@
 //! no such records of the topic. The [`SessionGrant`] in the heartbeat response asks the leader for that
 //! information.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_metadata::{Image, Partition, Topic};
 use ottla_replica_core::connectivity::{CONNECTIVITY_TAG, ReachabilityReport, SessionGrant};
-use ottla_types::{ErrorCode, Millis, NodeId, Offset};
+use ottla_types::Offset;
 
 use crate::{
-    DecisionBuilder, State,
     brokers::MAX_CHANGES_PER_DECISION,
     partitions::{dir_online, topics_with},
+    prelude::*,
 };
 
 /// The broken network links between brokers, according to their heartbeats.

@@ -17,20 +17,16 @@
 //! | Cancelled, but still waiting | `[3, 2, 1]` | `[3]` | `[3]` |
 //! | Cancellation completed | `[2, 1]` | | |
 
-use std::sync::Arc;
-
-use ottla_codec::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
-    alter_partition_reassignments_request::ReassignablePartition,
-    alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
-    list_partition_reassignments_response::{OngoingPartitionReassignment, OngoingTopicReassignment},
+use ottla_codec::{
+    SAFE_CANCEL_TAG,
+    messages::{
+        alter_partition_reassignments_request::ReassignablePartition,
+        alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
+        list_partition_reassignments_response::{OngoingPartitionReassignment, OngoingTopicReassignment},
+    },
 };
-use ottla_codec::{SAFE_CANCEL_TAG, text::wire};
-use ottla_metadata::{Image, Partition, Topic};
-use ottla_types::{ApiError, ErrorCode, NodeId};
 
-use crate::{DecisionBuilder, leadership::Election, partitions::topics_with};
+use crate::{leadership::Election, partitions::topics_with, prelude::*};
 
 /// True if the partition has a reassignment in progress.
 pub(crate) fn is_moving(partition: &Partition) -> bool {
@@ -57,7 +53,7 @@ fn check_safe_cancel(partition: &Partition, min_isr: usize) -> Result<(), ApiErr
     } else {
         return Ok(());
     };
-    Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
+    Err(invalid_assignment(why))
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -77,15 +73,10 @@ impl DecisionBuilder<'_, '_> {
         for topic in &request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
-                let result = ReassignablePartitionResponse::default()
-                    .with_partition_index(requested.partition_index)
-                    .with_error_message(None);
-                partitions.push(match self.reassign(&topic.name, requested, request) {
-                    Ok(()) => result,
-                    Err(error) => result
-                        .with_error_code(error.code.0)
-                        .with_error_message(error.message.as_deref().map(wire)),
-                });
+                let (code, message) = error_fields(self.reassign(&topic.name, requested, request));
+                let result =
+                    ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);
+                partitions.push(result.with_error_code(code).with_error_message(message));
             }
             response.responses.push(
                 ReassignableTopicResponse::default()
@@ -176,7 +167,7 @@ impl DecisionBuilder<'_, '_> {
         if !is_moving(partition) {
             return Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS.into());
         }
-        let refuse = |why: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+        let refuse = |why: String| Err(invalid_assignment(why));
         let replicas = without(&partition.replicas, &partition.adding_replicas);
         let is_unclean = without(&partition.isr, &partition.adding_replicas).is_empty();
         let Some(first) = replicas.first() else {

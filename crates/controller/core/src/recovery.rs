@@ -22,20 +22,17 @@ mod choice;
 #[cfg(test)]
 mod model_tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_codec::messages::BrokerHeartbeatRequest;
-use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::INELIGIBLE};
+use ottla_metadata::directory::INELIGIBLE;
 use ottla_replica_core::election::{LogReport, REPORTS_TAG, decode_reports};
-use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
+use ottla_types::{LeaderEpoch, TopicPartitionId};
 
 use self::choice::{Candidates, ReplicaStatus};
 use crate::{
-    DecisionBuilder,
     brokers::Timer,
     elections::MAX_ELECTIONS_PER_DECISION,
     leadership::ElectionConfig,
     partitions::{dir_online, topics_with},
+    prelude::*,
 };
 
 /// Reports of one broker. `None` for a broker that cannot report, such as Kafka.

@@ -1,20 +1,12 @@
 //! AlterUserScramCredentials (KIP-554): credentials of users for SCRAM.
 
-use std::collections::BTreeMap;
-
-use ottla_codec::{
-    messages::{
-        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-        alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
-        alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
-    },
-    persisted::metadata::{MetadataRecord, RemoveUserScramCredentialRecord},
-    text::wire,
+use ottla_codec::messages::{
+    alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
+    alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
 };
 use ottla_security_core::sasl::scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS};
-use ottla_types::{ApiError, ErrorCode};
 
-use crate::{DecisionBuilder, releases::levels};
+use crate::prelude::*;
 
 impl DecisionBuilder<'_, '_> {
     /// Adds, replaces and removes credentials. Each user succeeds or fails alone, and a request may name a
@@ -40,16 +32,9 @@ impl DecisionBuilder<'_, '_> {
         }
         let mut response = AlterUserScramCredentialsResponse::default();
         for (user, outcome) in outcomes {
+            let (code, message) = error_fields(outcome.map(|record| self.add(record)));
             let result = AlterUserScramCredentialsResult::default().with_user(user.clone());
-            response.results.push(match outcome {
-                Ok(record) => {
-                    self.add(record);
-                    result.with_error_message(None)
-                }
-                Err(error) => result
-                    .with_error_code(error.code.0)
-                    .with_error_message(error.message.as_deref().map(wire)),
-            });
+            response.results.push(result.with_error_code(code).with_error_message(message));
         }
         response
     }

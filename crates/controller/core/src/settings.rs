@@ -1,18 +1,10 @@
 //! The static settings of this node, and the feature levels that it supports.
 
-use std::sync::Arc;
-
-use ottla_codec::{
-    messages::{BrokerId, BrokerRegistrationRequest, broker_registration_request::Feature},
-    persisted::metadata::MetadataRecord,
-    text::wire,
-};
+use ottla_codec::messages::broker_registration_request::Feature;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{BrokerRegistration, FeatureRange, feature};
-use ottla_types::NodeId;
-use uuid::Uuid;
+use ottla_metadata::FeatureRange;
 
-use crate::{LATEST, RELEASES};
+use crate::{LATEST, RELEASES, prelude::*};
 
 /// Settings that the controller needs and that are not in the metadata log. Read once at startup.
 #[derive(Clone, Debug)]

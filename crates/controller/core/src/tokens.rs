@@ -1,17 +1,9 @@
 //! Delegation tokens (KIP-48): creation, renewal and removal.
 
-use ottla_codec::{
-    messages::{
-        CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
-        ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
-    },
-    persisted::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord},
-    text::wire,
-};
 use ottla_security_core::{Principal, token};
-use ottla_types::{ErrorCode, Millis, show_id};
+use ottla_types::show_id;
 
-use crate::{DecisionBuilder, State, brokers::Timer, releases::levels};
+use crate::{brokers::Timer, prelude::*};
 
 /// Maximum number of expired tokens that one decision removes. The next decision follows at once.
 const REMOVED_AT_ONCE: usize = 10_000;

@@ -6,15 +6,9 @@ mod grow;
 mod names;
 pub(crate) mod protected;
 
-use std::{collections::BTreeSet, sync::Arc};
-
-use ottla_codec::persisted::metadata::PartitionRecord;
-use ottla_metadata::{BrokerRegistration, Topic};
-use ottla_types::{ApiError, ErrorCode, NodeId, TopicId};
+use crate::{PlacementSpec, UsableBroker, place, prelude::*};
 
 pub use names::check_topic_name;
-
-use crate::{DecisionBuilder, PlacementSpec, UsableBroker, place, releases::levels};
 
 /// Maximum partitions that one request may create. Above this, the request fails with POLICY_VIOLATION, as in
 /// Kafka.
@@ -23,14 +17,12 @@ pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// Splits the topics of a request into topics with a unique name, and the names that occur several times. As
 /// in Kafka, duplicate names are refused, and do not count towards any limit.
 fn without_duplicates<T>(topics: &[T], name: fn(&T) -> &str) -> (Vec<&T>, BTreeSet<&str>) {
-    let mut seen = BTreeSet::new();
-    let mut duplicates = BTreeSet::new();
-    duplicates.extend(topics.iter().map(name).filter(|name| !seen.insert(*name)));
+    let duplicates = crate::duplicates(topics.iter().map(name));
     (topics.iter().filter(|topic| !duplicates.contains(name(topic))).collect(), duplicates)
 }
 
 fn duplicate_name() -> ApiError {
-    ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.")
+    invalid_request("Duplicate topic name.")
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -66,7 +58,7 @@ impl DecisionBuilder<'_, '_> {
         replicas: &[NodeId],
         factor: Option<usize>,
     ) -> Result<(), ApiError> {
-        let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+        let refuse = |message: String| Err(invalid_assignment(message));
         if replicas.is_empty() {
             return refuse("The manual partition assignment includes an empty replica list.".into());
         }
@@ -116,7 +108,7 @@ impl DecisionBuilder<'_, '_> {
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \
                  controlled shutdown."
             );
-            return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+            return Err(invalid_assignment(message));
         };
         let directories = if self.state.metadata_version() < levels::DIRECTORIES {
             Vec::new()

@@ -18,6 +18,7 @@ use ottla_types::NodeId;
 use tokio::sync::watch;
 
 pub use active::{ActiveController, ActiveControllerCall, ControllerAccess, KRaftVersion};
+pub(crate) use catch_up::describe_quorum;
 pub use channel::Channel;
 pub use node_requests::{NodeRequest, has_not_controller, is_not_controller};
 
@@ -69,27 +70,17 @@ fn address(
     let image = image.load();
     let view = quorum.quorum();
     let is_static = quorum.status().borrow().kraft_version == 0;
-    let mut listed = view.voters.iter().filter(|voter| voter.id == id).flat_map(|voter| &voter.endpoints);
-    if let Some(name) = config.listeners.controllers.first()
-        && let Some(endpoint) = listed.find(|endpoint| *endpoint.name == **name)
-    {
-        return Some(ControllerAddress { id, host: endpoint.host.clone(), port: endpoint.port });
-    }
+    let at = |host: &str, port| ControllerAddress { id, host: host.into(), port };
+    let listed = || view.voters.iter().filter(|voter| voter.id == id).flat_map(|voter| &voter.endpoints);
+    let name = config.listeners.controllers.first();
+    let named = listed().find(|endpoint| name.is_some_and(|name| *endpoint.name == **name));
     let registered = if is_static { None } else { registered_endpoint(config, &image, id) };
-    let voter = || view.voters.into_iter().find(|voter| voter.id == id)?.endpoints.into_iter().next();
-    let configured = || config.quorum.voters.iter().find(|voter| voter.id == id);
-    registered
-        .map(|endpoint| ControllerAddress { id, host: endpoint.host.clone(), port: endpoint.port })
-        .or_else(|| {
-            voter().map(|endpoint| ControllerAddress { id, host: endpoint.host, port: endpoint.port })
-        })
-        .or_else(|| {
-            configured().map(|endpoint| ControllerAddress {
-                id,
-                host: (*endpoint.host).into(),
-                port: endpoint.port,
-            })
-        })
+    let configured = config.quorum.voters.iter().find(|voter| voter.id == id);
+    named
+        .map(|endpoint| at(&endpoint.host, endpoint.port))
+        .or_else(|| registered.map(|endpoint| at(&endpoint.host, endpoint.port)))
+        .or_else(|| listed().next().map(|endpoint| at(&endpoint.host, endpoint.port)))
+        .or_else(|| configured.map(|voter| at(&voter.host, voter.port)))
 }
 
 /// Returns a registered controller's endpoint for the first name in `controller.listener.names`. Connections

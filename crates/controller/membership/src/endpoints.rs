@@ -20,13 +20,14 @@ pub fn ports(bound: &[BoundListener]) -> Ports {
 /// `open`.
 pub fn of_broker(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
     let listeners = &config.listeners;
-    let is_open = |listener_endpoint: &&ottla_config::Endpoint| {
-        open.contains_key(listener_endpoint.name.as_str())
-            && !listeners.controllers.contains(&listener_endpoint.name)
+    let is_open = |at: &&ottla_config::Endpoint| {
+        open.contains_key(at.name.as_str()) && !listeners.controllers.contains(&at.name)
     };
-    let advertised = listeners.advertised.iter().filter(is_open);
-    advertised
-        .map(|listener_endpoint| endpoint(config, open, listener_endpoint, listener_endpoint.host.is_empty()))
+    listeners
+        .advertised
+        .iter()
+        .filter(is_open)
+        .map(|at| endpoint(config, open, at, at.host.is_empty()))
         .collect()
 }
 
@@ -37,18 +38,18 @@ pub fn of_controller(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
     let endpoints = listeners.controllers.iter().filter_map(|name| {
         let advertised = listeners.advertised.iter().find(|endpoint| endpoint.name == *name);
         let configured = || listeners.listeners.iter().find(|listener| listener.endpoint.name == *name);
-        let listener_endpoint = advertised.or_else(|| configured().map(|listener| &listener.endpoint))?;
+        let address = advertised.or_else(|| configured().map(|listener| &listener.endpoint))?;
         let is_first = listeners.controllers.first() == Some(name);
         let own_voter = config.quorum.voters.iter().find(|voter| is_first && voter.id == config.node_id);
         Some(match own_voter {
             // Advertise the voter's configured address, which the other nodes already use. They may be unable
             // to resolve this machine's host name.
-            Some(voter) if is_wildcard(&listener_endpoint.host) && !is_wildcard(&voter.host) => {
-                let listener_endpoint =
+            Some(voter) if is_wildcard(&address.host) && !is_wildcard(&voter.host) => {
+                let address =
                     ottla_config::Endpoint { name: name.clone(), host: voter.host.clone(), port: voter.port };
-                endpoint(config, open, &listener_endpoint, false)
+                endpoint(config, open, &address, false)
             }
-            _ => endpoint(config, open, listener_endpoint, is_wildcard(&listener_endpoint.host)),
+            _ => endpoint(config, open, address, is_wildcard(&address.host)),
         })
     });
     endpoints.collect()
@@ -59,29 +60,29 @@ fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 
-/// Builds the endpoint to advertise for `listener_endpoint`. With `use_host_name`, the machine's name
+/// Builds the endpoint to advertise for `address`. With `use_host_name`, the machine's name
 /// replaces its host.
 fn endpoint(
     config: &BrokerConfig,
     open: &Ports,
-    listener_endpoint: &ottla_config::Endpoint,
+    address: &ottla_config::Endpoint,
     use_host_name: bool,
 ) -> Endpoint {
-    // Without `advertised.listeners`, `listener_endpoint` is the listener's own address. The listener may be
-    // bound to a different port than `listener_endpoint` names, if a dynamically configured address was
+    // Without `advertised.listeners`, `address` is the listener's own address. The listener may be
+    // bound to a different port than `address` names, if a dynamically configured address was
     // already in use.
-    let is_own = config.listeners.listeners.iter().any(|listener| listener.endpoint == *listener_endpoint);
-    let port = match open.get(listener_endpoint.name.as_str()) {
-        Some(port) if listener_endpoint.port == 0 || is_own => *port,
-        _ => listener_endpoint.port,
+    let is_own = config.listeners.listeners.iter().any(|listener| listener.endpoint == *address);
+    let port = match open.get(address.name.as_str()) {
+        Some(port) if address.port == 0 || is_own => *port,
+        _ => address.port,
     };
     Endpoint {
-        name: listener_endpoint.name.as_str().into(),
-        host: if use_host_name { host_name().into() } else { listener_endpoint.host.as_str().into() },
+        name: address.name.as_str().into(),
+        host: if use_host_name { host_name().into() } else { address.host.as_str().into() },
         port,
         security_protocol: config
             .listeners
-            .protocol(&listener_endpoint.name)
+            .protocol(&address.name)
             .unwrap_or(SecurityProtocol::Plaintext)
             .id(),
     }

@@ -59,14 +59,14 @@ impl DirWatch {
     pub async fn until_fatal(&mut self) -> String {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Some(why) = self.check_fatal(Instant::now()) {
+            if let Some(why) = self.check_fatal() {
                 return why;
             }
         }
     }
 
     /// Returns the reason why the process has to exit, in Kafka's words, or `None` if it can continue.
-    pub fn check_fatal(&mut self, now: Instant) -> Option<String> {
+    pub fn check_fatal(&mut self) -> Option<String> {
         let failed = self.replicas.failed_dirs();
         if failed >= self.log_dirs.len() {
             return Some(format!(
@@ -82,8 +82,7 @@ impl DirWatch {
             self.unreported_since = None;
             return None;
         }
-        let since = *self.unreported_since.get_or_insert(now);
-        (now.duration_since(since) >= self.timeout).then(|| {
+        (self.unreported_since.get_or_insert_with(Instant::now).elapsed() >= self.timeout).then(|| {
             "Shutdown broker because it could not report failed log dirs to the controller within \
              log.dir.failure.timeout.ms"
                 .to_owned()

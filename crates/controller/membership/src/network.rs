@@ -33,7 +33,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::controller::ActiveController;
 pub use notices::ClockMetrics;
-use notices::ClockReporter;
 use witnesses::TimeResponse;
 
 /// Interval between checks of the machine's clock. If the clock has jumped, a round starts immediately.
@@ -107,12 +106,12 @@ impl NetworkWatch {
     pub fn start(self: Arc<Self>, controller: ActiveController, metrics: Arc<ClockMetrics>) -> Task {
         Task::start("clock", async move {
             let clock = &self.context.clock;
-            let reporter = ClockReporter::new(metrics, clock.ticks());
+            let started = clock.ticks();
             loop {
                 let conditions = self.round_conditions(&controller);
                 // This round is not urgent, so it waits for all witnesses.
                 let round = self.run_round(&controller, false).await;
-                reporter.update(clock.corrector(), clock.ticks());
+                metrics.update(clock.corrector(), clock.ticks().since(started));
                 self.wait_for_next_round(&controller, &conditions, &round).await;
             }
         })

@@ -15,7 +15,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use futures::future::BoxFuture;
 use ottla_codec::{
     messages::{
@@ -309,22 +309,19 @@ impl Registration {
         request.unknown_tagged_fields.insert(CONNECTIVITY_TAG, connectivity.report().encode());
         let sent = connectivity.now();
         let response = controller.send(request).await;
-        if let Ok(response) = &response {
-            connectivity.on_heartbeat_response(sent, response);
-        }
-        match response {
-            Ok(response) => match ErrorCode(response.error_code) {
-                ErrorCode::NONE => Ok(response),
-                code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
-                    bail!(
-                        "The controller no longer knows this process as broker {}: another one was started with this \
+        let response =
+            response.map_err(|code| anyhow!("The controller did not answer a heartbeat: {code}"))?;
+        connectivity.on_heartbeat_response(sent, &response);
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response),
+            code @ (ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) => {
+                bail!(
+                    "The controller no longer knows this process as broker {}: another one was started with this \
                          node.id, or the broker was unregistered ({code})",
-                        self.node_id
-                    )
-                }
-                code => bail!("The controller refused a heartbeat: {code}"),
-            },
-            Err(code) => bail!("The controller did not answer a heartbeat: {code}"),
+                    self.node_id
+                )
+            }
+            code => bail!("The controller refused a heartbeat: {code}"),
         }
     }
 
@@ -354,7 +351,7 @@ impl Registration {
                 () = self.context.replicas.cordon_changed() => {}
                 () = self.context.replicas.connectivity().report_changed.notified() => {}
             }
-            if let Some(why) = dirs.check_fatal(Instant::now()) {
+            if let Some(why) = dirs.check_fatal() {
                 return why;
             }
             let failed = self.context.replicas.offline_dir_ids().len();

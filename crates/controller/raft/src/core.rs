@@ -2,12 +2,11 @@
 //!
 //! The member replicates a [`StateMachine`], called "the machine" in this crate; in production it is the
 //! controller. The member has two logs: raft's own log of entries, and the Kafka-format metadata log, which
-//! receives the batch of each entry once that is committed. On the leader, a command passes through these
-//! steps:
+//! has the batch of each entry (`write.rs`). On the leader, a command passes through these steps:
 //!
 //! 1. The machine *decides* it, which yields records and a response. The records are proposed as a raft
 //!    entry.
-//! 2. Once the entry is committed, every member applies the records and appends them to its metadata log.
+//! 2. Once the entry is committed, every member applies the records.
 //! 3. The response is emitted, with the token that the caller gave the command.
 //!
 //! The caller is the driver thread (`driver.rs`) or a simulation. It works in *rounds*: it passes events to
@@ -31,9 +30,15 @@ use raft::{
 
 use crate::{
     Codec, Disk, Membership, MetadataLog, Options, RaftError, Status, SubmitError, VoterEndpoint,
-    disk::Files, ids::node_of, logger::logger, recover, store::RaftStore, stranded::StrandedObservers,
+    disk::Files,
+    ids::node_of,
+    logger::logger,
+    recover::{Recovered, recover},
+    store::RaftStore,
+    stranded::StrandedObservers,
 };
 
+mod adopt;
 mod decide;
 mod guard;
 mod handover;
@@ -46,6 +51,7 @@ mod time;
 mod upgrade;
 mod view;
 mod voters;
+mod write;
 
 pub use view::{QuorumView, ReplicaView};
 pub use voters::{PeerInfo, VoterChange};
@@ -90,20 +96,24 @@ pub struct Core<M: StateMachine> {
     opened_term: u64,
     /// Index and term of the last applied entry.
     applied: (u64, u64),
+    /// End offset of the applied batches in the metadata log.
+    high_watermark: Offset,
+    /// Epoch and time of the last applied batch.
     last_epoch: LeaderEpoch,
     last_timestamp: Millis,
     timers: time::Timers,
-    /// Time of the next sync of the metadata log, while it has unsynced records.
-    sync_due: Option<Millis>,
+    is_log_synced: bool,
     snapshots: snapshots::SnapshotState,
-    /// End offsets in the metadata log of recently applied entries, by index.
+    /// End offsets in the metadata log of all unapplied and some applied entries, by index. Never empty.
     end_offsets: VecDeque<(u64, Offset)>,
     /// Points at which raft's log may be compacted.
-    compaction_points: recover::CompactionPoints,
+    compaction_points: snapshots::CompactionPoints,
     /// The leader's last contact with each member, by raft id.
     contacts: HashMap<u64, view::Contact>,
     /// `Some` while this member must not count as a voter.
     rejoining: Option<rejoin::Rejoining>,
+    /// True if raft's log must be discarded, because the leader's has another generation (`adopt.rs`).
+    must_discard: bool,
     /// Messages that this crate generates itself, rather than raft-rs. They are sent in the next round.
     own_messages: Vec<Message>,
     /// Tracks observers that can reach a follower but not this leader.
@@ -114,8 +124,8 @@ pub struct Core<M: StateMachine> {
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
     /// leads.
     is_resigning: bool,
-    /// The leader and epoch that [`Self::record_leader`] saw last.
-    recorded_leader: (Option<NodeId>, LeaderEpoch),
+    /// The leader and epoch in Kafka's `quorum-state` file.
+    recorded: (Option<NodeId>, LeaderEpoch),
     /// Sender and reason of the last rejected message, so that a rejection is logged only once although
     /// members resend a message several times a second.
     last_refusal: Option<(u64, String)>,
@@ -125,6 +135,32 @@ pub struct Core<M: StateMachine> {
 /// rejected.
 pub(crate) fn epoch_of(term: u64) -> LeaderEpoch {
     LeaderEpoch::try_from(term).expect("messages with larger terms are rejected")
+}
+
+/// Starts raft-rs on a store whose entries are applied up to the index `applied`.
+fn open_raft(store: RaftStore, applied: u64, timers: &time::Timers) -> Result<RawNode<RaftStore>, RaftError> {
+    let config = Config {
+        id: store.raft_id(),
+        election_tick: timers.leader_ticks,
+        heartbeat_tick: time::HEARTBEAT_TICKS,
+        applied,
+        max_size_per_msg: 1 << 20,
+        max_inflight_msgs: 64,
+        check_quorum: true,
+        pre_vote: true,
+        ..Config::default()
+    };
+    Ok(RawNode::new(&config, store, &logger())?)
+}
+
+/// Removes the empty entry with which raft-rs opens a term, if the leader change record does not follow it in
+/// this message. The leader then sends the two together.
+///
+/// Committing that entry commits those of earlier terms. It has no batch, so Kafka would not see the new
+/// epoch in the metadata logs, and could elect a voter that replaces these entries.
+fn hold_back_empty_entry(append: &mut Message) {
+    let term = append.term;
+    append.entries.pop_if(|last| last.data.is_empty() && last.term == term);
 }
 
 impl<M: StateMachine> Core<M> {
@@ -139,54 +175,48 @@ impl<M: StateMachine> Core<M> {
         disk: Disk,
         ctx: &mut Ctx<'_>,
     ) -> Result<Self, RaftError> {
-        let recovered = recover::recover(&codec, initial, disk, &options)?;
-        let raft_id = recovered.store.raft_id();
+        let recovered = recover(&codec, initial, disk, &options)?;
+        let Recovered { replayed, store, log, files, entry_ends, applied, recorded_epoch } = recovered;
         let timers = time::Timers::new(&options, ctx);
-        let config = Config {
-            id: raft_id,
-            election_tick: timers.leader_ticks,
-            heartbeat_tick: time::HEARTBEAT_TICKS,
-            applied: recovered.applied,
-            max_size_per_msg: 1 << 20,
-            max_inflight_msgs: 64,
-            check_quorum: true,
-            pre_vote: true,
-            ..Config::default()
-        };
-        let applied_term = raft::Storage::term(&recovered.store, recovered.applied)?;
-        let rejoining = recovered.store.lost_term().map(|_| rejoin::Rejoining::new(raft_id, ctx));
-        let replayed = recovered.replayed;
-        let raw_node = RawNode::new(&config, recovered.store, &logger())?;
+        let mut compaction_points = snapshots::CompactionPoints::new(entry_ends[0], options.max_entries);
+        for end in entry_ends.iter().take_while(|end| end.index <= applied.index) {
+            compaction_points.entry_applied(*end);
+        }
         let mut core = Self {
             codec,
-            raw_node,
+            raft_id: store.raft_id(),
+            raw_node: open_raft(store, applied.index, &timers)?,
             machine: Replicated::new(replayed.state),
-            log: recovered.log,
-            files: recovered.files,
-            raft_id,
+            log,
+            files,
             membership: replayed.quorum,
             pending_commands: BTreeSet::new(),
             responses: VecDeque::new(),
             voter_changes: voters::VoterChanges::default(),
             opened_term: 0,
-            applied: (recovered.applied, applied_term),
+            applied: (applied.index, applied.term),
+            high_watermark: applied.offset,
             last_epoch: replayed.epoch,
             last_timestamp: replayed.timestamp,
             stranded: StrandedObservers::new(timers.fetch_timeout_ms),
             timers,
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
-            sync_due: None,
-            end_offsets: VecDeque::new(),
-            compaction_points: recovered.compaction_points,
+            is_log_synced: true,
+            end_offsets: entry_ends.iter().map(|end| (end.index, end.offset)).collect(),
+            compaction_points,
             contacts: HashMap::new(),
-            rejoining,
+            rejoining: None,
+            must_discard: false,
             own_messages: Vec::new(),
             next_handover: Millis(0),
             is_resigning: false,
-            recorded_leader: (None, 0),
+            recorded: (None, recorded_epoch),
             last_refusal: None,
             options,
         };
+        if core.raw_node.store().lost_term().is_some() {
+            core.begin_rejoin(ctx)?;
+        }
         core.reseed_jitter(ctx);
         if core.is_sole_voter() {
             core.raw_node.campaign()?;
@@ -199,7 +229,7 @@ impl<M: StateMachine> Core<M> {
         self.machine.committed()
     }
 
-    /// Returns the Kafka-format log.
+    /// Returns the Kafka-format log. It is committed up to [`Status::high_watermark`].
     pub fn log(&self) -> &dyn MetadataLog {
         &*self.log
     }
@@ -221,7 +251,7 @@ impl<M: StateMachine> Core<M> {
             epoch: epoch_of(self.raw_node.raft.term),
             is_active: self.machine.is_active(),
             awaits_vote: self.awaits_vote(),
-            high_watermark: self.log.end(),
+            high_watermark: self.high_watermark,
             kraft_version: self.membership.kraft_version,
             error: None,
         }
@@ -270,11 +300,13 @@ impl<M: StateMachine> Core<M> {
             return;
         }
         let Some(message) = self.filter_for_rejoin(message, ctx) else { return };
+        let Some(mut message) = self.filter_by_generation(message) else { return };
         let from = message.from;
         let raft = &self.raw_node.raft;
         match message.msg_type() {
             // Ottla reuses this type for a follower's report that an observer has contacted it.
             MessageType::MsgUnreachable => return self.record_observer_report(&message),
+            MessageType::MsgAppend => hold_back_empty_entry(&mut message),
             // A pre-vote from the leader means that it has resigned or restarted, so its followers need not
             // wait for the election timeout.
             MessageType::MsgRequestPreVote if from == raft.leader_id && message.term > raft.term => {
@@ -368,7 +400,7 @@ impl<M: StateMachine> Core<M> {
                 if !self.is_leader() && leader.is_some_and(|id| !self.conf_state().voters.contains(&id)) {
                     self.replace_leader(ctx);
                 }
-            } else if !self.campaign_alone()? {
+            } else if !self.replace_raft_log(ctx)? && !self.campaign_alone()? {
                 break;
             }
         }
@@ -376,9 +408,9 @@ impl<M: StateMachine> Core<M> {
         self.update_rejoining()?;
         let messages = std::mem::take(&mut self.own_messages);
         self.transmit(messages, out);
-        self.record_leader();
+        self.record_epoch();
         self.set_alarm(ctx.now);
-        self.sync_if_due(ctx.now)?;
+        self.sync_log()?;
         self.maintain_logs(ctx)
     }
 
@@ -391,25 +423,7 @@ impl<M: StateMachine> Core<M> {
         self.fail_pending_commands(SubmitError::Stopped);
         self.abandon_changes();
         self.send_responses(out);
-        self.log.sync()?;
-        if let Err(error) = self.record_vote() {
-            tracing::warn!("Cannot write quorum-state: {error}");
-        }
-        Ok(())
-    }
-
-    /// Writes the vote from an unfinished election to `quorum-state`. Otherwise a Kafka controller that takes
-    /// over this directory could vote again, and the epoch could get a second leader.
-    fn record_vote(&mut self) -> Result<(), RaftError> {
-        let stored = self.raw_node.store().hard_state();
-        let epoch = epoch_of(stored.term);
-        if let Some(candidate) = node_of(stored.vote)
-            && stored.vote != self.raft_id
-            && self.files.recorded_epoch()? < Some(epoch)
-        {
-            self.files.record_vote(candidate, epoch)?;
-        }
-        Ok(())
+        self.log.sync()
     }
 
     /// Applies the records of a control batch to the speculative state, which includes uncommitted decisions.
@@ -419,21 +433,5 @@ impl<M: StateMachine> Core<M> {
         let records = (self.codec.decode)(&batch, epoch_of(self.raw_node.raft.term)).map_err(bad)?;
         self.machine.accept(Decision { records, responses: Vec::new() });
         Ok(())
-    }
-
-    /// Updates Kafka's `quorum-state` file after a change of leader or epoch.
-    fn record_leader(&mut self) {
-        let leader_and_epoch = (self.leader(), epoch_of(self.raw_node.raft.term));
-        if leader_and_epoch == self.recorded_leader {
-            return;
-        }
-        self.recorded_leader = leader_and_epoch;
-        if let (Some(leader), epoch) = leader_and_epoch
-            // An error is only logged, because only a Kafka controller that takes over this directory needs
-            // the file.
-            && let Err(error) = self.files.record_leader(leader, epoch)
-        {
-            tracing::warn!("Cannot write quorum-state: {error}");
-        }
     }
 }

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_storage::{Family, Store};
-use ottla_types::{LeaderEpoch, NO_LEADER, NodeId};
+use ottla_types::{LeaderEpoch, NodeId};
 
 use crate::{MetadataLog, RaftError, SnapshotId, checkpoint, quorum_state};
 
@@ -39,7 +39,7 @@ pub enum KeyChange {
 }
 
 /// Ordered key-value store for raft's entries, hard state and voters.
-pub trait KeyValueStore: Send + 'static {
+pub trait KeyValueStore: Send + Sync + 'static {
     /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError>;
     /// Returns the pair with the greatest key in `from <= key < to`.
@@ -47,7 +47,7 @@ pub trait KeyValueStore: Send + 'static {
     /// Passes every pair with `from <= key < to` to `visit`, in order, until `visit` returns `Break`.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError>;
     /// Applies all changes in order, or none of them.
-    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError>;
+    fn write(&self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError>;
 }
 
 /// Snapshots, and the `quorum-state` file.
@@ -70,10 +70,9 @@ pub trait Files: Send + 'static {
     fn quarantine(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError>;
     /// Returns the path of a snapshot, for messages.
     fn path(&self, id: SnapshotId) -> PathBuf;
-    /// Records the leader, for a Kafka controller that takes over the directory.
-    fn record_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
-    /// Records a vote instead, in an epoch whose leader is unknown.
-    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
+    /// Records durably that this node has taken part in an epoch, for a Kafka controller that takes over the
+    /// directory.
+    fn record_epoch(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>) -> Result<(), RaftError>;
     /// Returns the recorded leader epoch.
     fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError>;
 }
@@ -82,7 +81,7 @@ pub trait Files: Send + 'static {
 pub struct Disk {
     /// The key-value store with raft's log and hard state.
     pub keys: Box<dyn KeyValueStore>,
-    /// Log for committed batches.
+    /// The Kafka-format log.
     pub log: Box<dyn MetadataLog>,
     /// Snapshots and `quorum-state`.
     pub files: Box<dyn Files>,
@@ -115,7 +114,7 @@ impl KeyValueStore for StoreKeys {
         Ok(self.0.scan(Family::Raft, from, to, visit)?)
     }
 
-    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
+    fn write(&self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
         retry_while_disk_full(&self.1, || {
             let mut batch = self.0.changes();
             for change in &changes {
@@ -186,12 +185,8 @@ impl Files for DirFiles {
         id.path(&self.0)
     }
 
-    fn record_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        quorum_state::write(&self.0, leader, NO_LEADER, epoch)
-    }
-
-    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        quorum_state::write(&self.0, NO_LEADER, candidate, epoch)
+    fn record_epoch(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>) -> Result<(), RaftError> {
+        quorum_state::write(&self.0, epoch, leader)
     }
 
     fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {

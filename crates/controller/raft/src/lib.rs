@@ -2,13 +2,12 @@
 //! quorum.
 //!
 //! The leader turns each decision of the machine into one raft entry. The entry's data is one Kafka record
-//! batch (format 2), so a decision is committed as a whole. A committed batch gets its base offset, and the
-//! raft term as leader epoch. It is then appended to a Kafka-format log, `__cluster_metadata`
-//! ([`MetadataLog`]), and applied to the machine's state.
+//! batch (format 2), so a decision is committed as a whole, and then applied to the machine's state.
 //!
-//! Raft's own log is a column family in the log directory's RocksDB store, and each entry is synced there
-//! before this member acknowledges it. The Kafka-format log is synced only rarely, because batches that it
-//! loses in a crash are restored from raft's log.
+//! Raft's own log is a column family in the log directory's RocksDB store. Each batch also gets its base
+//! offset, and the raft term as leader epoch, and is appended to a Kafka-format log, `__cluster_metadata`
+//! ([`MetadataLog`]). Both logs are synced before this member acknowledges the entry, so that Kafka can take
+//! over the directory at any time.
 //!
 //! [`Core`] is one member without a thread, clock or disk; tests and the simulator run it directly. [`start`]
 //! runs a `Core` on its own thread. This crate does not know which machine it runs: a [`Codec`] translates
@@ -26,6 +25,7 @@ mod control;
 mod core;
 mod disk;
 mod driver;
+mod entry;
 mod error;
 mod handle;
 mod ids;
@@ -64,5 +64,5 @@ pub use raft::eraftpb::{Message, MessageType};
 pub use segment_log::SegmentLog;
 pub use status::{MAX_BATCH_BYTES, Status, SubmitError};
 #[cfg(feature = "testing")]
-pub use testing::{MemoryDisk, MemoryLog};
+pub use testing::{MemoryDisk, MemoryLog, run_kafka};
 pub use wire::{decode_message, encode_message};

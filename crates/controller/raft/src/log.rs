@@ -1,7 +1,7 @@
-//! Interface to the Kafka-format log that receives committed entries.
+//! Interface to the Kafka-format log that receives the batches of raft's entries.
 
 use ottla_records::{Batch, StampedBatch};
-use ottla_types::Offset;
+use ottla_types::{LeaderEpoch, Offset};
 
 use crate::RaftError;
 
@@ -29,7 +29,9 @@ pub trait MetadataLog: Send + 'static {
         from: Offset,
         each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
     ) -> Result<(), RaftError>;
-    /// Removes all batches from `end` on. `end` must be the base offset of a batch.
+    /// Returns the epoch of the record at `offset`, which must be in the log.
+    fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, RaftError>;
+    /// Removes all batches that have records from `end` on.
     fn truncate(&mut self, end: Offset) -> Result<(), RaftError>;
     /// Removes all batches; the next record gets offset `start`. Used before a leader's snapshot is
     /// installed.

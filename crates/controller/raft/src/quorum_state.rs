@@ -1,4 +1,4 @@
-//! Kafka's `quorum-state` file, which names the last leader.
+//! Kafka's `quorum-state` file, which names the last epoch and its leader.
 //!
 //! The file is written for a Kafka controller that takes over the directory, since Ottla keeps its own vote
 //! in raft's store. Ottla reads only the epoch from it: if raft's store has an earlier term, then the store
@@ -10,11 +10,14 @@ use std::{
     path::Path,
 };
 
-use ottla_types::{LeaderEpoch, NodeId};
+use ottla_types::{LeaderEpoch, NO_LEADER, NodeId};
 
 use crate::RaftError;
 
 const NAME: &str = "quorum-state";
+/// The vote in an epoch without a known leader. Kafka must neither vote again in that epoch, nor resume a
+/// candidacy that Ottla may have won, so the file names a node that does not exist.
+const SPENT_VOTE: NodeId = NodeId::MAX;
 
 /// Returns the epoch of the last known leader or vote; `None` if the file is missing or has none.
 pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
@@ -30,8 +33,10 @@ pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
 
 /// Writes the file in version 0 of the format, which is the only one that Kafka 3.7 reads, and which later
 /// releases read with any `kraft.version`. The list of voters is left empty, so that Kafka does not compare
-/// it with its own. Either `leader` or `vote` is -1.
-pub(crate) fn write(dir: &Path, leader: NodeId, vote: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+/// it with its own.
+pub(crate) fn write(dir: &Path, epoch: LeaderEpoch, leader: Option<NodeId>) -> Result<(), RaftError> {
+    let vote = if leader.is_some() { NO_LEADER } else { SPENT_VOTE };
+    let leader = leader.unwrap_or(NO_LEADER);
     let path = dir.join(NAME);
     let part = dir.join("quorum-state.tmp");
     let text = format!(
@@ -43,7 +48,8 @@ pub(crate) fn write(dir: &Path, leader: NodeId, vote: NodeId, epoch: LeaderEpoch
         file.write_all(text.as_bytes())?;
         // Without this sync, a power failure could leave an empty file under the new name.
         file.sync_all()?;
-        fs::rename(&part, &path)
+        fs::rename(&part, &path)?;
+        File::open(dir)?.sync_all()
     };
     write().map_err(|source| RaftError::File { path, source })
 }
@@ -56,14 +62,14 @@ mod tests {
     fn reads_written_epoch() {
         let dir = tempfile::tempdir().expect("a directory");
         assert_eq!(epoch(dir.path()).expect("no file"), None);
-        write(dir.path(), 3, -1, 7).expect("written");
+        write(dir.path(), 7, Some(3)).expect("written");
         assert_eq!(epoch(dir.path()).expect("read"), Some(7));
     }
 
     #[test]
     fn writes_the_fields_that_kafka_3_7_needs() {
         let dir = tempfile::tempdir().expect("a directory");
-        write(dir.path(), 3, -1, 7).expect("written");
+        write(dir.path(), 7, Some(3)).expect("written");
         let text = fs::read(dir.path().join(NAME)).expect("read");
         let fields = serde_json::json!({
             "clusterId": "", "leaderId": 3, "leaderEpoch": 7, "votedId": -1, "appliedOffset": 0,

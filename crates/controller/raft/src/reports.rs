@@ -1,4 +1,5 @@
-//! Decides when a member that lost its raft state may vote again (ADR 0025).
+//! Decides when a member that lost its raft state may vote again (ADR 0025), and which member adopts its
+//! metadata log if no raft log is as up to date (ADR 0092).
 //!
 //! The member does not know how it voted or which entries it acknowledged, but the other voters together know
 //! enough: a candidate that got its vote has that term, and a leader that counted its acknowledgement has
@@ -6,13 +7,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_types::Offset;
+
 /// Maximum number of members. Further ones are ignored, and a message that names more is rejected.
 pub(crate) const MAX_MEMBERS: usize = 1000;
 
-/// The end of a raft log. Positions are ordered as in raft: the greater one is more up to date.
+/// The end of a log. The greater position is more up to date: Kafka compares term and offset, and raft term
+/// and index, which agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) term: u64,
+    /// End offset in the metadata log.
+    pub(crate) offset: Offset,
+    /// Raft index; 0 if only the metadata log reaches this position.
     pub(crate) index: u64,
 }
 
@@ -95,14 +102,26 @@ impl VoterReports {
         let is_complete = self.is_observer || self.missing(known_voters).is_empty();
         if is_complete { self.reports.values().map(|report| report.position).max() } else { None }
     }
+
+    /// True if this member, whose log ends at `own`, must adopt its metadata log: all voters have reported,
+    /// and no other log is as up to date. A raft log wins a tie, and otherwise the highest raft id does.
+    pub(crate) fn must_adopt(&self, own: Position, known_voters: &[u64]) -> bool {
+        let is_latest = self.reports.iter().all(|(from, report)| (report.position, *from) < (own, self.own));
+        let has_all = !self.is_observer && self.goal(known_voters).is_some();
+        own.index == 0 && own.offset > 0 && has_all && is_latest
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(term: u64, index: u64) -> Position {
+        Position { term, offset: index.cast_signed(), index }
+    }
+
     fn report(term: u64, index: u64, voters: &[u64]) -> Report {
-        Report { position: Position { term, index }, voters: voters.to_vec(), is_final: false }
+        Report { position: at(term, index), voters: voters.to_vec(), is_final: false }
     }
 
     #[test]
@@ -113,9 +132,29 @@ mod tests {
         assert!(reports.record(2, report(4, 90, &voters)));
         assert_eq!((reports.goal(&voters), reports.missing(&voters)), (None, vec![3]));
         assert!(reports.record(3, report(5, 70, &voters)));
-        assert_eq!(reports.goal(&voters), Some(Position { term: 5, index: 70 }));
+        assert_eq!(reports.goal(&voters), Some(at(5, 70)));
         assert!(!reports.record(3, report(5, 80, &voters)));
-        assert_eq!(reports.goal(&voters), Some(Position { term: 5, index: 70 }));
+        assert_eq!(reports.goal(&voters), Some(at(5, 70)));
+    }
+
+    #[test]
+    fn adopts_only_the_latest_log_when_all_have_reported() {
+        let voters = [1, 2, 3];
+        let bare = |term, offset| Position { term, offset, index: 0 };
+        let adopts = |own, others: &[(u64, Position)]| {
+            let mut reports = VoterReports::new(2);
+            for (from, position) in others {
+                reports.record(*from, Report { position: *position, ..report(0, 0, &voters) });
+            }
+            reports.must_adopt(own, &voters)
+        };
+        assert!(adopts(bare(5, 70), &[(1, bare(4, 90)), (3, bare(5, 69))]));
+        assert!(adopts(bare(5, 70), &[(1, bare(5, 70)), (3, at(5, 69))]));
+        assert!(!adopts(bare(5, 70), &[(1, bare(4, 90))]), "a voter has not reported");
+        assert!(!adopts(bare(4, 90), &[(1, bare(5, 70)), (3, bare(4, 1))]), "a later epoch wins");
+        assert!(!adopts(bare(5, 70), &[(1, bare(4, 90)), (3, bare(5, 70))]), "the higher id wins a tie");
+        assert!(!adopts(bare(5, 70), &[(1, at(5, 70)), (3, bare(4, 1))]), "a raft log wins a tie");
+        assert!(!adopts(bare(5, 0), &[(1, at(0, 0)), (3, at(0, 0))]), "the log is lost");
     }
 
     #[test]
@@ -142,6 +181,6 @@ mod tests {
         reports.record(4, report(4, 80, &[2, 3, 4]));
         assert_eq!(reports.goal(&[]), None);
         reports.record(2, Report { is_final: true, ..report(4, 90, &[2, 3, 4]) });
-        assert_eq!(reports.goal(&[]), Some(Position { term: 4, index: 90 }));
+        assert_eq!(reports.goal(&[]), Some(at(4, 90)));
     }
 }

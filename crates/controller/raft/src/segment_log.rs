@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use ottla_records::{Batch, StampedBatch};
 use ottla_storage::{CollectingLoader, Loader, Log, LogConfig, LogDir, ReadError};
-use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
+use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{MetadataLog, RaftError, disk::retry_while_disk_full};
 
@@ -59,8 +59,7 @@ impl MetadataLog for SegmentLog {
             // An earlier attempt may have written the first batches.
             let end = self.log.log_end();
             let written = batches.partition_point(|batch| batch.header.base_offset < end);
-            let left = &batches[written..];
-            if left.is_empty() { Ok(()) } else { self.log.append(left).map(drop) }
+            self.log.append(&batches[written..])
         })?;
         self.log.set_high_watermark(self.log.log_end());
         Ok(())
@@ -91,6 +90,10 @@ impl MetadataLog for SegmentLog {
             each(batch)?;
         }
         Ok(())
+    }
+
+    fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, RaftError> {
+        Ok(self.log.reader().header_at(offset)?.map(|header| header.partition_leader_epoch))
     }
 
     fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {

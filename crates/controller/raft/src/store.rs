@@ -9,9 +9,9 @@
 //! | `d` | index of the entry that changed `c` last |
 //! | `t` | start of the log: index and term before the first entry, and the metadata log's offset there |
 //! | `n` | raft id that this member was created with |
-//! | `r` | only while this member rejoins (ADR 0025): last term of the log that it lost, or 0 |
+//! | `r` | only while this member rejoins (ADR 0025): a term that its lost log had reached, or 0 |
 
-use std::{collections::VecDeque, ops::ControlFlow};
+use std::{collections::VecDeque, ops::ControlFlow, sync::Arc};
 
 use ottla_types::Offset;
 use prost::Message;
@@ -77,17 +77,25 @@ pub(crate) struct InitialState {
     pub(crate) raft_id: u64,
     /// Without voters, the member waits for a leader's snapshot.
     pub(crate) voters: Vec<u64>,
-    /// Terms start after this one.
+    /// Start of the log. Everything before it is committed.
+    pub(crate) start: CompactionPoint,
+    /// The member neither votes nor campaigns in this term.
     pub(crate) term: u64,
-    /// End offset of the metadata log.
-    pub(crate) offset: Offset,
     /// See [`RaftStore::lost_term`].
     pub(crate) lost_term: Option<u64>,
 }
 
+impl InitialState {
+    /// Returns the state of a rejoining member that has only its metadata log, which ends at `log_end`.
+    pub(crate) fn empty(raft_id: u64, log_end: Offset, term: u64, lost_term: u64) -> Self {
+        let start = CompactionPoint { index: 0, term: 0, offset: log_end };
+        Self { raft_id, voters: Vec::new(), start, term, lost_term: Some(lost_term) }
+    }
+}
+
 /// Storage of raft-rs. Serves recent entries from memory. Each round writes once.
 pub(crate) struct RaftStore {
-    keys: Box<dyn KeyValueStore>,
+    keys: Arc<dyn KeyValueStore>,
     hard_state: HardState,
     conf_state: ConfState,
     /// Index of the last entry whose change is in `conf_state`.
@@ -125,75 +133,68 @@ fn decode_u64(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>,
 }
 
 impl RaftStore {
-    /// Opens an existing store. Returns `keys` unchanged as the inner error if raft has never run on them, or
-    /// if the keys written at creation have been lost.
-    pub(crate) fn open(
-        keys: Box<dyn KeyValueStore>,
-    ) -> Result<Result<Self, Box<dyn KeyValueStore>>, RaftError> {
-        let Some(compaction_point) = keys.get(COMPACTION_POINT)? else { return Ok(Err(keys)) };
+    /// Opens an existing store. Returns `None` if raft has never run on these keys, or if the keys written at
+    /// creation have been lost.
+    pub(crate) fn open(keys: &Arc<dyn KeyValueStore>) -> Result<Option<Self>, RaftError> {
+        let Some(compaction_point) = keys.get(COMPACTION_POINT)? else { return Ok(None) };
         let compaction_point = CompactionPoint::decode(&compaction_point)?;
-        let hard_state = decode_protobuf(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
         let Some(conf_state) = decode_protobuf(keys.get(CONF_STATE)?, "the members")? else {
-            return Ok(Err(keys));
+            return Ok(None);
         };
         let raft_id = decode_u64(keys.get(RAFT_ID)?, "this member's raft id")?;
         let conf_index = decode_u64(keys.get(CONF_INDEX)?, "the index of the last membership change")?;
-        let Some((raft_id, conf_index)) = raft_id.zip(conf_index) else { return Ok(Err(keys)) };
-        let last = match keys.last(&entry_key(0), &entry_key(u64::MAX))? {
+        let Some((raft_id, conf_index)) = raft_id.zip(conf_index) else { return Ok(None) };
+        let last_entry_index = match keys.last(&entry_key(0), &entry_key(u64::MAX))? {
             Some((key, _)) => {
                 let index = key.get(1..9).and_then(|index| index.try_into().ok());
                 u64::from_be_bytes(index.ok_or(RaftError::BadStore { what: "an entry's key" })?)
             }
             None => compaction_point.index,
         };
-        let lost_term = decode_u64(keys.get(REJOINING)?, "the term of the lost log")?;
-        Ok(Ok(Self {
-            lost_term,
-            ..Self::from_parts(keys, raft_id, hard_state, (conf_state, conf_index), compaction_point, last)
+        Ok(Some(Self {
+            keys: Arc::clone(keys),
+            hard_state: decode_protobuf(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default(),
+            conf_state,
+            conf_index,
+            compaction_point,
+            raft_id,
+            lost_term: decode_u64(keys.get(REJOINING)?, "the term of the lost log")?,
+            last_entry_index,
+            cache: VecDeque::new(),
+            cache_bytes: 0,
+            snapshot: None,
+            snapshot_requested: std::cell::Cell::new(false),
         }))
     }
 
-    /// Creates raft's state. The same write deletes the `old` state, or the remains of one.
+    /// Creates raft's state. The same write deletes any earlier state.
     pub(crate) fn create(
-        old: Result<Self, Box<dyn KeyValueStore>>,
+        keys: Arc<dyn KeyValueStore>,
         initial_state: InitialState,
+        sync: bool,
     ) -> Result<Self, RaftError> {
-        let InitialState { raft_id, voters, term, offset, lost_term } = initial_state;
-        // Index 1 stands for all records before raft started. A new member lacks this entry, so the leader
-        // sends it a snapshot.
-        let compaction_point = if voters.is_empty() {
-            CompactionPoint { index: 0, term: 0, offset }
-        } else {
-            CompactionPoint { index: 1, term, offset }
-        };
+        let InitialState { raft_id, voters, start, term, lost_term } = initial_state;
         let conf_state = ConfState { voters, ..ConfState::default() };
-        let hard_state = HardState { term: compaction_point.term, vote: 0, commit: compaction_point.index };
+        let hard_state = HardState { term, vote: raft_id, commit: start.index };
         let mut changes = vec![
             KeyChange::DeleteRange(Vec::new(), vec![u8::MAX; 16]),
-            put(COMPACTION_POINT, compaction_point.encode().to_vec()),
+            put(COMPACTION_POINT, start.encode().to_vec()),
             put(RAFT_ID, raft_id.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
-            put(CONF_INDEX, compaction_point.index.to_be_bytes().to_vec()),
+            put(CONF_INDEX, start.index.to_be_bytes().to_vec()),
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         changes.extend(lost_term.map(|term| put(REJOINING, term.to_be_bytes().to_vec())));
-        // An empty disk needs no sync, because nothing depends on this write before the first vote or entry,
-        // and writing those syncs this write too.
-        let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
-        let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;
-        let store = Self::from_parts(
-            keys,
-            raft_id,
-            hard_state,
-            (conf_state, compaction_point.index),
-            compaction_point,
-            compaction_point.index,
-        );
-        Ok(Self { lost_term, ..store })
+        Self::open(&keys)?.ok_or(RaftError::BadStore { what: "the state that was just written" })
     }
 
-    /// Returns `Some` while this member rejoins. The value is the last term of the log that it lost, or 0.
+    /// Durably replaces this state, which must not be used afterwards.
+    pub(crate) fn replace(&self, initial_state: InitialState) -> Result<Self, RaftError> {
+        Self::create(Arc::clone(&self.keys), initial_state, true)
+    }
+
+    /// Returns `Some` while this member rejoins. The value is a term that its lost log had reached, or 0.
     pub(crate) fn lost_term(&self) -> Option<u64> {
         self.lost_term
     }
@@ -209,31 +210,18 @@ impl RaftStore {
             // This range contains only the key itself.
             None => KeyChange::DeleteRange(REJOINING.to_vec(), [REJOINING, &[0]].concat()),
         };
-        self.keys.write(vec![change], true)
+        self.keys.write(vec![change, put(HARD_STATE, self.hard_state.encode_to_vec())], true)
     }
 
-    fn from_parts(
-        keys: Box<dyn KeyValueStore>,
-        raft_id: u64,
-        hard_state: HardState,
-        (conf_state, conf_index): (ConfState, u64),
-        compaction_point: CompactionPoint,
-        last_entry_index: u64,
-    ) -> Self {
-        Self {
-            keys,
-            hard_state,
-            conf_state,
-            conf_index,
-            compaction_point,
-            raft_id,
-            lost_term: None,
-            last_entry_index,
-            cache: VecDeque::new(),
-            cache_bytes: 0,
-            snapshot: None,
-            snapshot_requested: std::cell::Cell::new(false),
+    /// Keeps this member from voting in `term` or earlier, because it may have done so as a Kafka controller.
+    /// The next write stores that. Returns true if the stored term was an earlier one.
+    pub(crate) fn spend_vote(&mut self, term: u64) -> bool {
+        let is_later = term > self.hard_state.term;
+        if is_later || (term == self.hard_state.term && self.hard_state.vote == raft::INVALID_ID) {
+            self.hard_state.term = term;
+            self.hard_state.vote = self.raft_id;
         }
+        is_later
     }
 
     pub(crate) fn compaction_point(&self) -> CompactionPoint {
@@ -253,8 +241,7 @@ impl RaftStore {
         &self.conf_state
     }
 
-    /// Returns the index of the last membership change that was applied. Changes up to this index must not be
-    /// applied again, even though it can be ahead of the metadata log's end after a power failure.
+    /// Returns the index of the last membership change that was applied.
     pub(crate) fn conf_index(&self) -> u64 {
         self.conf_index
     }
@@ -286,8 +273,8 @@ impl RaftStore {
             self.hard_state = hard_state.clone();
         }
         if entries.is_empty() && !sync {
-            // Only the commit index moved, which needs no write: recovery derives it from the entries, and
-            // the next write includes it.
+            // Only the commit index moved, which needs no write: the next write includes it, and after a
+            // restart the leader repeats it.
             return Ok(());
         }
         let mut changes = vec![put(HARD_STATE, self.hard_state.encode_to_vec())];
@@ -506,15 +493,12 @@ mod tests {
     #[test]
     fn refuses_numbers_of_wrong_length() {
         let founded = || {
-            let mut disk = MemoryDisk::default();
-            let initial_state =
-                InitialState { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
-            RaftStore::create(Err(Box::new(disk.clone())), initial_state).expect("memory");
-            let opened = RaftStore::open(Box::new(disk.clone())).expect("whole").ok().expect("created");
-            assert_eq!((opened.raft_id(), opened.conf_index()), (7, 1));
+            let keys: Arc<dyn KeyValueStore> = Arc::new(MemoryDisk::default());
+            let created = RaftStore::create(keys.clone(), InitialState::empty(7, 0, 3, 1), true);
+            assert_eq!(created.expect("memory").raft_id(), 7);
             move |key: &[u8], value: &[u8]| {
-                KeyValueStore::write(&mut disk, vec![put(key, value.to_vec())], true).expect("memory");
-                RaftStore::open(Box::new(disk.clone())).err()
+                keys.write(vec![put(key, value.to_vec())], true).expect("memory");
+                RaftStore::open(&keys).err()
             }
         };
         for key in [RAFT_ID, CONF_INDEX, REJOINING] {

@@ -15,6 +15,10 @@ use crate::{
     disk::{Files, KeyChange, KeyValueStore, Pair, Visitor},
 };
 
+mod kraft;
+
+pub use kraft::run_kafka;
+
 /// A metadata log in memory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryLog {
@@ -63,6 +67,11 @@ impl MetadataLog for MemoryLog {
         self.batches.iter().filter(|batch| batch.header.next_offset() > from).cloned().try_for_each(each)
     }
 
+    fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, RaftError> {
+        let batch = self.batches.iter().find(|batch| batch.header.next_offset() > offset);
+        Ok(batch.map(|batch| batch.header.partition_leader_epoch))
+    }
+
     fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         self.batches.retain(|batch| batch.header.next_offset() <= end);
         Ok(())
@@ -93,6 +102,7 @@ struct Contents {
     synced_log: MemoryLog,
     files: BTreeMap<SnapshotId, Bytes>,
     recorded_epoch: Option<LeaderEpoch>,
+    ignores_log_syncs: bool,
     /// Number of writes that still succeed; `None` for no limit.
     writes_left: Option<u64>,
 }
@@ -157,6 +167,11 @@ impl MemoryDisk {
         self.contents().writes_left = None;
     }
 
+    /// Makes syncs of the metadata log do nothing from now on, to inject a bug.
+    pub fn ignore_log_syncs(&self) {
+        self.contents().ignores_log_syncs = true;
+    }
+
     /// Returns a copy of the log.
     pub fn log(&self) -> MemoryLog {
         self.contents().log.clone()
@@ -181,7 +196,7 @@ impl KeyValueStore for MemoryDisk {
         Ok(())
     }
 
-    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
+    fn write(&self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         for change in changes {
@@ -217,7 +232,9 @@ impl MetadataLog for MemoryDisk {
     fn sync(&mut self) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
-        contents.synced_log = contents.log.clone();
+        if !contents.ignores_log_syncs {
+            contents.synced_log = contents.log.clone();
+        }
         Ok(())
     }
 
@@ -228,6 +245,10 @@ impl MetadataLog for MemoryDisk {
     ) -> Result<(), RaftError> {
         let log = self.log();
         log.read(from, each)
+    }
+
+    fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, RaftError> {
+        self.contents().log.epoch_at(offset)
     }
 
     fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
@@ -282,13 +303,9 @@ impl Files for MemoryDisk {
         id.path(Path::new(""))
     }
 
-    fn record_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+    fn record_epoch(&mut self, epoch: LeaderEpoch, _: Option<NodeId>) -> Result<(), RaftError> {
         self.contents().recorded_epoch = Some(epoch);
         Ok(())
-    }
-
-    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        self.record_leader(candidate, epoch)
     }
 
     fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {

@@ -16,11 +16,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_config::ModernGroupLimits;
 use ottla_metadata::{Image, Topic};
 use ottla_types::{CollectTree, TopicId, TopicPartitionId};
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
+    Command, CommitTopic, GroupType, GroupsConfig, Record,
+    counts::adjust_count,
+    memory,
     modern::{
         self, ComputedAssignment, GroupConfigKeys, GroupTypeRules, MemberMetadata, MemberView, ModernGroup,
         ModernRecord,
@@ -61,17 +64,18 @@ impl Subscriptions {
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
+    fn hash(&self, context: &mut DecisionContext<'_>) -> i64 {
         let topics = self.existing_topics(&context.cluster.image);
         context.cluster.hash(topics.keys())
     }
 
     /// Returns the assignor that most members prefer, or the broker's first one.
     pub(crate) fn assignor(&self, config: &GroupsConfig) -> Assignor {
-        let votes = |assignor: &Assignor| self.assignors.get(assignor.name()).copied().unwrap_or(0);
+        let votes = |name: &&str| self.assignors.get(*name).copied().unwrap_or(0);
         // `max_by_key` returns the last maximum, so the reversal lets the first configured assignor win a
         // tie.
-        config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
+        let name = config.consumer.assignors.iter().copied().rev().max_by_key(votes);
+        if name == Some(Assignor::Range.name()) { Assignor::Range } else { Assignor::Uniform }
     }
 }
 
@@ -95,15 +99,6 @@ pub(crate) fn existing_topics<'a>(
     }
 }
 
-/// Increments the count of `key` if `is_added` is true, and decrements it otherwise. A count of 0 is removed.
-pub(crate) fn adjust_count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, is_added: bool) {
-    let count = counts.entry(key.clone()).or_default();
-    *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
-    if *count == 0 {
-        counts.remove(key);
-    }
-}
-
 impl GroupTypeRules for Consumer {
     type State = Subscriptions;
     const TYPE: GroupType = GroupType::Consumer;
@@ -114,7 +109,7 @@ impl GroupTypeRules for Consumer {
         offload: "consumer.assignor.offload.enable",
     };
 
-    fn config(config: &GroupsConfig) -> &ModernConfig {
+    fn config(config: &GroupsConfig) -> &ModernGroupLimits {
         &config.consumer.modern
     }
 
@@ -182,12 +177,12 @@ impl GroupTypeRules for Consumer {
         state.refresh.force_refresh();
     }
 
-    fn clean_up(group: &mut ConsumerGroup, context: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
+    fn clean_up(group: &mut ConsumerGroup, context: &mut DecisionContext<'_>, _: &[Arc<str>]) -> i64 {
         group.drop_unused_regexes(context);
         group.type_state.hash(context)
     }
 
-    fn assignor(group: &ConsumerGroup, context: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+    fn assignor(group: &ConsumerGroup, context: &DecisionContext<'_>) -> modern::Assignor<Self> {
         let image = context.cluster.image.clone();
         let resolved = group.type_state.resolved.clone();
         let topics = group.type_state.existing_topics(&image);

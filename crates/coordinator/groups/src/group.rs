@@ -10,7 +10,7 @@ use std::{mem, sync::Arc};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    ClassicGroupState, GroupType, ListedGroup, OffsetCommit, OffsetFetch, Record,
+    GroupType, ListedGroup, OffsetCommit, OffsetFetch, Record,
     classic::ClassicGroup,
     consumer::Consumer,
     modern::{MemberHeartbeat, ModernGroup},
@@ -43,7 +43,7 @@ impl Group {
     /// the heartbeat.
     pub(crate) fn prepare_for_heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         group_type: GroupType,
         member: &MemberHeartbeat,
         is_new: bool,
@@ -74,7 +74,7 @@ impl Group {
 
     /// Changes the group's type. Writes a tombstone for every old key, followed by the records of the new
     /// members.
-    pub(crate) fn change_type(&mut self, context: &mut DecisionContext<'_, '_>, members: GroupMembership) {
+    pub(crate) fn change_type(&mut self, context: &mut DecisionContext<'_>, members: GroupMembership) {
         let mut former = mem::replace(&mut self.members, members);
         former.stop(context);
         let tombstones = former.tombstones();
@@ -93,6 +93,18 @@ pub(crate) enum GroupMembership {
     Consumer(Box<ModernGroup<Consumer>>),
     Streams(Box<ModernGroup<Streams>>),
     Share(Box<ModernGroup<Share>>),
+}
+
+/// Evaluates the same expression for any type of group.
+macro_rules! any_type {
+    ($members:expr, |$group:ident| $body:expr) => {
+        match $members {
+            GroupMembership::Classic($group) => $body,
+            GroupMembership::Consumer($group) => $body,
+            GroupMembership::Streams($group) => $body,
+            GroupMembership::Share($group) => $body,
+        }
+    };
 }
 
 impl GroupMembership {
@@ -116,12 +128,7 @@ impl GroupMembership {
 
     /// True if the group has no members.
     pub(crate) fn is_empty(&self) -> bool {
-        match self {
-            Self::Classic(group) => group.state == ClassicGroupState::Empty,
-            Self::Consumer(group) => group.is_empty(),
-            Self::Streams(group) => group.is_empty(),
-            Self::Share(group) => group.is_empty(),
-        }
+        any_type!(self, |group| group.is_empty())
     }
 
     /// True if the group may expire: it has neither members nor pending member ids. Share groups never
@@ -199,52 +206,31 @@ impl GroupMembership {
 
     /// True if the log has a record of these members.
     pub(crate) fn has_records(&self) -> bool {
-        match self {
-            Self::Classic(group) => group.has_record(),
-            Self::Consumer(group) => group.has_records(),
-            Self::Streams(group) => group.has_records(),
-            Self::Share(group) => group.has_records(),
-        }
+        any_type!(self, |group| group.has_records())
+    }
+
+    /// Estimates the size of the members in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        any_type!(self, |group| group.memory())
     }
 
     /// Returns the records from which these members can be loaded.
     pub(crate) fn records(&self) -> Vec<Record> {
-        match self {
-            Self::Classic(group) if !group.has_record() => Vec::new(),
-            Self::Classic(group) => vec![Record::Group { group: group.id.clone(), value: group.snapshot() }],
-            Self::Consumer(group) => group.records(),
-            Self::Streams(group) => group.records(),
-            Self::Share(group) => group.records(),
-        }
+        any_type!(self, |group| group.records())
     }
 
     /// Returns a tombstone for every key of these members, in an order that Kafka can load.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
-        match self {
-            Self::Classic(group) => vec![Record::GroupTombstone { group: group.id.clone() }],
-            Self::Consumer(group) => group.tombstones(),
-            Self::Streams(group) => group.tombstones(),
-            Self::Share(group) => group.tombstones(),
-        }
+        any_type!(self, |group| group.tombstones())
     }
 
     /// Starts the timers of members that were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_, '_>) {
-        match self {
-            Self::Classic(group) => group.start_timers(context),
-            Self::Consumer(group) => group.start_timers(context),
-            Self::Streams(group) => group.start_timers(context),
-            Self::Share(group) => group.start_timers(context),
-        }
+    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_>) {
+        any_type!(self, |group| group.start_timers(context))
     }
 
     /// Cancels all timers, and fails the pending requests.
-    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_, '_>) {
-        match self {
-            Self::Classic(group) => group.stop(context),
-            Self::Consumer(group) => group.stop_timers(context),
-            Self::Streams(group) => group.stop_timers(context),
-            Self::Share(group) => group.stop_timers(context),
-        }
+    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_>) {
+        any_type!(self, |group| group.stop(context))
     }
 }

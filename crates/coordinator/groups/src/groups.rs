@@ -38,9 +38,9 @@ use crate::{
     Command, GroupResponse, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record,
     Timer, Work,
     cluster::ClusterView,
-    consumer::{ConsumerCommand, ConsumerHeartbeat},
+    consumer::ConsumerCommand,
     group::{Group, GroupMembership},
-    modern::ModernTimer,
+    modern::{MemberHeartbeat, ModernTimer},
     share::ShareCommand,
     streams::StreamsCommand,
     turn::{DecisionContext, GroupsContext, Undo},
@@ -98,12 +98,16 @@ impl Groups {
         self.groups.get(id).map(|group| &group.members).ok_or_else(unknown)
     }
 
+    fn members_mut(&mut self, id: &str) -> Option<&mut GroupMembership> {
+        self.groups.get_mut(id).map(|group| &mut group.members)
+    }
+
     /// Runs `action` on a group, which is created if it does not exist. An error undoes all changes.
     fn change_group<R>(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        action: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>) -> Result<R, ApiError>,
+        action: impl FnOnce(&mut Group, &mut DecisionContext<'_>) -> Result<R, ApiError>,
     ) -> (GroupDecision, Result<R, ApiError>) {
         // `run_action` needs an `FnMut`, so the `FnOnce` and its result are passed through options.
         let mut action = Some(action);
@@ -121,7 +125,7 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        action: &mut dyn FnMut(&mut Group, &mut DecisionContext<'_, '_>) -> bool,
+        action: &mut dyn FnMut(&mut Group, &mut DecisionContext<'_>) -> bool,
     ) -> GroupDecision {
         let mut context = self.shared.begin_decision(ctx);
         let group = self.groups.entry(id.clone()).or_insert_with(|| {
@@ -159,12 +163,12 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        action: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>),
+        action: impl FnOnce(&mut Group, &mut DecisionContext<'_>),
     ) -> GroupDecision {
         if !self.groups.contains_key(id) {
             return Decision::nothing();
         }
-        let action = |group: &mut Group, context: &mut DecisionContext<'_, '_>| {
+        let action = |group: &mut Group, context: &mut DecisionContext<'_>| {
             action(group, context);
             Ok(())
         };
@@ -289,9 +293,7 @@ impl Core for Groups {
                     self.remove_offset(&(group.clone(), topic.clone(), *partition));
                 }
                 Record::Group { group, .. } => {
-                    if let Some(GroupMembership::Classic(group)) =
-                        self.groups.get_mut(group).map(|it| &mut it.members)
-                    {
+                    if let Some(GroupMembership::Classic(group)) = self.members_mut(group) {
                         group.on_record_accepted();
                     }
                 }
@@ -335,18 +337,13 @@ impl Coordinator for Groups {
     /// True if the command may take more than a few milliseconds, because it concerns a member with many
     /// partitions. Reconciling a member takes time in proportion to their number.
     fn is_long(&self, command: &Command) -> bool {
+        fn ids(it: &MemberHeartbeat) -> (&Arc<str>, &Arc<str>, Option<&Arc<str>>) {
+            (&it.group_id, &it.member_id, it.instance_id.as_ref())
+        }
         let (group, member_id, instance_id) = match command {
-            Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
-                (&member.group_id, &member.member_id, member.instance_id.as_ref())
-            }
-            Command::Share(ShareCommand::Heartbeat(heartbeat)) => {
-                (&heartbeat.member.group_id, &heartbeat.member.member_id, None)
-            }
-            Command::Streams(StreamsCommand::Heartbeat(heartbeat)) => (
-                &heartbeat.member.group_id,
-                &heartbeat.member.member_id,
-                heartbeat.member.instance_id.as_ref(),
-            ),
+            Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) => ids(&heartbeat.member),
+            Command::Share(ShareCommand::Heartbeat(heartbeat)) => ids(&heartbeat.member),
+            Command::Streams(StreamsCommand::Heartbeat(heartbeat)) => ids(&heartbeat.member),
             Command::Due(Timer::Modern(group, ModernTimer::Session(id) | ModernTimer::Rebalance(id))) => {
                 (group, id, None)
             }
@@ -414,7 +411,7 @@ impl Coordinator for Groups {
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> GroupDecision {
         let mut context = self.shared.begin_decision(ctx);
         for id in self.missing_tombstones.keys() {
-            context.timers.set(Timer::MissingTombstones(id.clone()), context.deadline_in(0));
+            context.set_timer(Timer::MissingTombstones(id.clone()), 0);
         }
         // Sort the groups, so that simulations are deterministic.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();

@@ -22,6 +22,7 @@ mod cluster;
 mod command;
 mod config;
 pub mod consumer;
+mod counts;
 mod group;
 mod groups;
 mod memory;
@@ -37,22 +38,11 @@ mod types;
 
 pub use classic::Member;
 pub use cluster::{DeletedTopic, MetadataChange};
-pub use command::{
-    ClassicCommand, ClassicTimer, Command, CommitMirroredOffsets, CommitPartition, CommitTopic, Computation,
-    DeleteGroup, DescribeGroup, EndTransaction, FetchBackupOffsets, FetchTopic, Heartbeat, JoinGroup,
-    LeaveGroup, LeavingMember, ListGroups, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch,
-    OffsetsCommand, SyncGroup, Timer, TxnOffsetCommit, Work,
-};
-pub use config::{
-    BoundedDefault, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
-};
+pub use command::*;
+pub use config::GroupsConfig;
 pub use groups::Groups;
 pub use record::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
-pub use response::{
-    DescribedGroup, DescribedMember, FetchedPartition, FetchedTopic, GroupResponse, JoinResult, JoinedMember,
-    LeaveResult, LeftMember, ListedGroup, OffsetCommitResult, OffsetDeleteResult, OffsetFetchResult,
-    SyncResult,
-};
+pub use response::*;
 pub use types::{ClassicGroupState, GroupType, Protocol};
 
 /// Generation of clients that are not in a group.

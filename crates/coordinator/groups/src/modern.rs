@@ -25,12 +25,13 @@ use std::{
     sync::Arc,
 };
 
+use ottla_config::ModernGroupLimits;
 use ottla_metadata::Image;
 use ottla_types::{CollectTree, Millis};
 use smallvec::SmallVec;
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
+    Command, CommitTopic, GroupType, GroupsConfig, Record,
     turn::{DecisionContext, Undo},
 };
 
@@ -56,7 +57,7 @@ pub(crate) trait GroupTypeRules: GroupKind {
     const TYPE: GroupType;
     const KEYS: GroupConfigKeys;
 
-    fn config(config: &GroupsConfig) -> &ModernConfig;
+    fn config(config: &GroupsConfig) -> &ModernGroupLimits;
 
     /// Estimates the bytes of a member's details.
     fn details_memory(details: &Self::Details) -> usize;
@@ -78,17 +79,13 @@ pub(crate) trait GroupTypeRules: GroupKind {
     fn recount(_: &mut Self::State, _former: Option<&Self::Details>, _new: Option<&Self::Details>) {}
 
     /// Forgets work in progress and cached results, after the log has refused records.
-    fn reset_cached_state(state: &mut Self::State);
+    fn reset_cached_state(_: &mut Self::State) {}
 
     /// Removes the state of members that have left. Returns the metadata hash of the group's topics.
-    fn clean_up(
-        group: &mut ModernGroup<Self>,
-        context: &mut DecisionContext<'_, '_>,
-        gone: &[Arc<str>],
-    ) -> i64;
+    fn clean_up(group: &mut ModernGroup<Self>, context: &mut DecisionContext<'_>, gone: &[Arc<str>]) -> i64;
 
     /// Returns the assignor with its inputs.
-    fn assignor(group: &ModernGroup<Self>, context: &DecisionContext<'_, '_>) -> Assignor<Self>;
+    fn assignor(group: &ModernGroup<Self>, context: &DecisionContext<'_>) -> Assignor<Self>;
 
     /// Returns the session timeout in milliseconds of a member that uses the classic protocol.
     fn classic_session_ms(_: &MemberMetadata<Self>) -> Option<i32> {
@@ -128,8 +125,11 @@ pub(crate) trait GroupTypeRules: GroupKind {
     }
 }
 
+/// Member ids by partition.
+type Holders<K> = HashMap<<K as GroupKind>::Assignable, SmallVec<[Arc<str>; 1]>>;
+
 /// A modern group without its offsets. The maps are by member id.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ModernGroup<K: GroupTypeRules> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: Option<GroupEpoch<K>>,
@@ -141,7 +141,7 @@ pub(crate) struct ModernGroup<K: GroupTypeRules> {
     /// Instance id to member id (KIP-345).
     static_members: HashMap<Arc<str>, Arc<str>>,
     /// The members that own each partition, including those that have yet to revoke it.
-    holders: HashMap<K::Assignable, SmallVec<[Arc<str>; 1]>>,
+    holders: Holders<K>,
     /// Id of the running computation of a target assignment. The next one starts only after its result has
     /// arrived.
     assignment_job: Option<u64>,
@@ -163,25 +163,11 @@ pub(crate) fn replace<V>(map: &mut BTreeMap<Arc<str>, V>, key: &Arc<str>, value:
 
 impl<K: GroupTypeRules> ModernGroup<K> {
     pub(crate) fn new(id: Arc<str>) -> Self {
-        Self {
-            id,
-            epoch: None,
-            target: None,
-            member_metadata: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            current_assignments: BTreeMap::new(),
-            type_state: K::State::default(),
-            static_members: HashMap::new(),
-            holders: HashMap::new(),
-            assignment_job: None,
-            is_job_stale: false,
-            paused_until: None,
-            topics_version: None,
-        }
+        Self { id, ..Self::default() }
     }
 
     /// Applies a record and adds it to the decision.
-    pub(crate) fn write_record(&mut self, context: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
+    pub(crate) fn write_record(&mut self, context: &mut DecisionContext<'_>, record: ModernRecord<K>) {
         let former = self.apply(record.clone());
         context.register_undo(Undo::Apply(K::record(self.id.clone(), former)));
         context.records.push(K::record(self.id.clone(), record));

@@ -8,8 +8,8 @@ use std::{
 use ottla_types::{CollectTree, ErrorCode, TopicId};
 
 use crate::{
-    CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record, memory,
-    turn::DecisionContext,
+    CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record,
+    counts::adjust_count, memory, turn::DecisionContext,
 };
 
 /// Group ids up to this length in bytes are exempt from `MAX_ID_BYTES`.
@@ -63,12 +63,7 @@ impl OffsetTable {
     /// Records that an open transaction has an offset for this partition or, if `open` is false, that the
     /// transaction has ended.
     pub(crate) fn mark_unstable(&mut self, topic: &Arc<str>, partition: i32, open: bool) {
-        let key = (topic.clone(), partition);
-        let count = self.unstable.entry(key.clone()).or_default();
-        *count = if open { *count + 1 } else { count.saturating_sub(1) };
-        if *count == 0 {
-            self.unstable.remove(&key);
-        }
+        adjust_count(&mut self.unstable, &(topic.clone(), partition), open);
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &CommittedOffset)> {
@@ -95,8 +90,7 @@ impl OffsetTable {
 
     /// True if the partition has a committed offset, or one in an open transaction.
     pub(crate) fn has(&self, topic: &Arc<str>, partition: i32) -> bool {
-        self.topics.get(topic).is_some_and(|partitions| partitions.contains_key(&partition))
-            || self.is_unstable(topic, partition)
+        self.get(topic, partition).is_some() || self.is_unstable(topic, partition)
     }
 
     /// Returns all partitions with a committed offset, or with one in an open transaction.
@@ -122,31 +116,16 @@ impl OffsetTable {
     /// Returns the requested offsets in the order of the request. A partition without an offset gets -1 and
     /// no error.
     pub(crate) fn fetch(&self, topics: &[FetchTopic], require_stable: bool) -> Vec<FetchedTopic> {
-        let fetch_topic = |topic: &FetchTopic| FetchedTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|partition| {
-                    self.fetch_partition(&topic.name, topic.topic_id, *partition, require_stable)
-                })
-                .collect(),
-        };
-        topics.iter().map(fetch_topic).collect()
+        topics
+            .iter()
+            .map(|it| self.fetch_topic(&it.name, it.topic_id, &it.partitions, require_stable))
+            .collect()
     }
 
     /// Returns all offsets of the group.
     pub(crate) fn fetch_all(&self, require_stable: bool) -> Vec<FetchedTopic> {
-        let fetch_topic = |(name, partitions): (&Arc<str>, &BTreeMap<i32, CommittedOffset>)| FetchedTopic {
-            name: name.clone(),
-            topic_id: TopicId::ZERO,
-            partitions: partitions
-                .keys()
-                .map(|partition| self.fetch_partition(name, TopicId::ZERO, *partition, require_stable))
-                .collect(),
-        };
-        self.topics.iter().map(fetch_topic).collect()
+        let topics = self.topics.iter();
+        topics.map(|(name, all)| self.fetch_topic(name, TopicId::ZERO, all.keys(), require_stable)).collect()
     }
 
     /// Returns the response to [`FetchBackupOffsets`](crate::FetchBackupOffsets).
@@ -157,6 +136,17 @@ impl OffsetTable {
             topics.push(FetchedTopic { name: name.clone(), topic_id: TopicId::ZERO, partitions });
         }
         topics
+    }
+
+    fn fetch_topic<'a>(
+        &self,
+        name: &Arc<str>,
+        topic_id: TopicId,
+        partitions: impl IntoIterator<Item = &'a i32>,
+        require_stable: bool,
+    ) -> FetchedTopic {
+        let fetch = |partition: &i32| self.fetch_partition(name, topic_id, *partition, require_stable);
+        FetchedTopic { name: name.clone(), topic_id, partitions: partitions.into_iter().map(fetch).collect() }
     }
 
     fn fetch_partition(
@@ -216,18 +206,18 @@ pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
 }
 
 /// Adds the records of a commit. Returns an error code for each partition.
-pub(crate) fn commit(context: &mut DecisionContext<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
+pub(crate) fn commit(context: &mut DecisionContext<'_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
     let now = context.wall_ms();
     let expire_timestamp_ms = commit.retention_time_ms.map(|retention| now.saturating_add(retention));
-    let mut errors = Vec::with_capacity(commit.topics.len());
-    for topic in &commit.topics {
-        errors.push(commit_topic(context, &commit.group_id, topic, expire_timestamp_ms));
-    }
-    errors
+    commit
+        .topics
+        .iter()
+        .map(|topic| commit_topic(context, &commit.group_id, topic, expire_timestamp_ms))
+        .collect()
 }
 
 fn commit_topic(
-    context: &mut DecisionContext<'_, '_>,
+    context: &mut DecisionContext<'_>,
     group: &Arc<str>,
     topic: &CommitTopic,
     expire_timestamp_ms: Option<i64>,

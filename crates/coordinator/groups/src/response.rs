@@ -65,7 +65,7 @@ pub enum GroupResponse {
 }
 
 /// Response to JoinGroup: the new generation, or an error.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinResult {
     /// `NONE`, or why the member did not join.
     pub error: ErrorCode,
@@ -99,16 +99,7 @@ pub struct JoinedMember {
 impl JoinResult {
     /// Returns an error response.
     pub fn refusal(member_id: &Arc<str>, error: ErrorCode) -> Self {
-        Self {
-            error,
-            generation_id: NO_GENERATION,
-            protocol_type: None,
-            protocol_name: None,
-            leader: Arc::from(""),
-            skip_assignment: false,
-            member_id: member_id.clone(),
-            members: Vec::new(),
-        }
+        Self { error, generation_id: NO_GENERATION, member_id: member_id.clone(), ..Self::default() }
     }
 }
 
@@ -154,11 +145,8 @@ pub struct LeftMember {
 
 impl LeftMember {
     pub(crate) fn unknown(leaving: LeavingMember) -> Self {
-        Self {
-            member_id: leaving.member_id,
-            group_instance_id: leaving.group_instance_id,
-            error: ErrorCode::UNKNOWN_MEMBER_ID,
-        }
+        let LeavingMember { member_id, group_instance_id } = leaving;
+        Self { member_id, group_instance_id, error: ErrorCode::UNKNOWN_MEMBER_ID }
     }
 }
 

@@ -15,13 +15,15 @@ use std::{
     sync::Arc,
 };
 
+use ottla_config::ModernGroupLimits;
 use ottla_metadata::{Image, Topic};
 use ottla_state_machine::RequestToken;
 use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    consumer::{adjust_count, existing_topics},
+    Command, CommitTopic, GroupType, GroupsConfig, Record,
+    consumer::existing_topics,
+    counts::adjust_count,
     memory,
     modern::{
         self, ComputedAssignment, GroupConfigKeys, GroupState, GroupTypeRules, MemberMetadata, ModernGroup,
@@ -41,8 +43,8 @@ pub(crate) struct ShareGroupState {
     /// Number of members that read each topic.
     topics: BTreeMap<Arc<str>, usize>,
     partitions: Option<Arc<StatePartitions>>,
-    /// The requests to share coordinators that are in flight. Only one job runs at a time, which keeps them
-    /// in order.
+    /// The requests to share coordinators that are in flight, also across a rollback. Only one job runs at a
+    /// time, which keeps them in order.
     job: Option<StateJob>,
     /// Admin requests that wait for the running job to finish.
     admin_requests: VecDeque<PendingAdminRequest>,
@@ -63,7 +65,7 @@ impl ShareGroupState {
     }
 
     /// Returns the hash of the topics of all members.
-    fn subscribed_topics_hash(&self, context: &mut DecisionContext<'_, '_>) -> i64 {
+    fn subscribed_topics_hash(&self, context: &mut DecisionContext<'_>) -> i64 {
         let image = context.cluster.image.clone();
         context.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
@@ -83,7 +85,7 @@ impl GroupTypeRules for Share {
         offload: "share.assignor.offload.enable",
     };
 
-    fn config(config: &GroupsConfig) -> &ModernConfig {
+    fn config(config: &GroupsConfig) -> &ModernGroupLimits {
         &config.share.modern
     }
 
@@ -122,14 +124,11 @@ impl GroupTypeRules for Share {
         }
     }
 
-    /// Keeps the job, because its requests may be in flight.
-    fn reset_cached_state(_: &mut ShareGroupState) {}
-
-    fn clean_up(group: &mut ShareGroup, context: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
+    fn clean_up(group: &mut ShareGroup, context: &mut DecisionContext<'_>, _: &[Arc<str>]) -> i64 {
         group.type_state.subscribed_topics_hash(context)
     }
 
-    fn assignor(group: &ShareGroup, context: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+    fn assignor(group: &ShareGroup, context: &DecisionContext<'_>) -> modern::Assignor<Self> {
         let image = context.cluster.image.clone();
         let state = group.type_state.state_partitions();
         let partitions: usize =

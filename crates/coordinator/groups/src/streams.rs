@@ -11,16 +11,18 @@ use std::{
     sync::Arc,
 };
 
-pub use crate::types::streams::*;
-use descriptions::Description;
+use ottla_config::ModernGroupLimits;
 
 use crate::{
-    Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
+    Command, CommitTopic, GroupType, GroupsConfig, Record, memory,
     modern::{
         self, ComputedAssignment, GroupConfigKeys, GroupTypeRules, ModernGroup, ModernRecord, ModernTimer,
     },
     turn::DecisionContext,
 };
+use descriptions::Description;
+
+pub use crate::types::streams::*;
 
 pub(crate) type StreamsGroup = ModernGroup<Streams>;
 
@@ -45,14 +47,14 @@ impl StreamsGroup {
     }
 
     /// Prepares a group that has just been loaded from the log.
-    pub(crate) fn start_leading(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_leading(&mut self, context: &mut DecisionContext<'_>) {
         self.expel_inconsistent(context);
         // Members still hold an endpoints epoch from the previous coordinator, and would keep their stale
         // endpoints if ours happened to be equal, so start from a random value.
         self.type_state.endpoints_epoch = ((context.ctx.rng)() >> 34) as i32;
     }
 
-    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_>, timer: &ModernTimer) {
         if let Some((ids, reason)) = self.overdue_members(context, timer) {
             self.remove(context, &ids, reason);
         } else if *timer == ModernTimer::InitialDelay && self.type_state.configured.is_some() {
@@ -90,7 +92,7 @@ impl GroupTypeRules for Streams {
         offload: "streams.assignor.offload.enable",
     };
 
-    fn config(config: &GroupsConfig) -> &ModernConfig {
+    fn config(config: &GroupsConfig) -> &ModernGroupLimits {
         &config.streams.modern
     }
 
@@ -134,7 +136,7 @@ impl GroupTypeRules for Streams {
         state.configured = None;
     }
 
-    fn clean_up(group: &mut StreamsGroup, _: &mut DecisionContext<'_, '_>, gone: &[Arc<str>]) -> i64 {
+    fn clean_up(group: &mut StreamsGroup, _: &mut DecisionContext<'_>, gone: &[Arc<str>]) -> i64 {
         for id in gone {
             group.type_state.task_offsets.remove(id);
         }
@@ -144,7 +146,7 @@ impl GroupTypeRules for Streams {
         group.topics_hash()
     }
 
-    fn assignor(group: &StreamsGroup, _: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+    fn assignor(group: &StreamsGroup, _: &DecisionContext<'_>) -> modern::Assignor<Self> {
         // While the topology is not ready, every member gets an empty assignment.
         let Some(topology) =
             group.type_state.configured.clone().filter(|topology| topology.problem.is_none())
@@ -189,11 +191,7 @@ impl GroupTypeRules for Streams {
     }
 
     fn required_for_commit(state: &StreamsState, topic: &CommitTopic, partition: i32) -> Option<Task> {
-        Some(Task {
-            role: Role::Active,
-            subtopology: state.subtopology_by_topic.get(&topic.name)?.clone(),
-            partition,
-        })
+        Some(Task::new(Role::Active, state.subtopology_by_topic.get(&topic.name)?, partition))
     }
 
     fn is_ready(group: &StreamsGroup) -> bool {

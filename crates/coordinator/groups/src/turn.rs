@@ -30,8 +30,9 @@ pub(crate) struct GroupsContext {
 
 impl GroupsContext {
     /// Begins a decision.
-    pub(crate) fn begin_decision<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> DecisionContext<'a, 'c> {
+    pub(crate) fn begin_decision<'a>(&'a mut self, ctx: &'a mut Ctx<'_>) -> DecisionContext<'a> {
         let Self { config, cluster, timers, log_lines, work } = self;
+        let ctx = Ctx { now: ctx.now, wall: ctx.wall, earliest: ctx.earliest, rng: &mut *ctx.rng };
         DecisionContext {
             config,
             cluster,
@@ -58,13 +59,13 @@ pub(crate) enum Undo {
 }
 
 /// One decision in progress.
-pub(crate) struct DecisionContext<'a, 'c> {
+pub(crate) struct DecisionContext<'a> {
     pub(crate) config: &'a GroupsConfig,
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) timers: &'a mut TimerQueue<Timer>,
     pub(crate) log_lines: &'a mut Vec<String>,
     pub(crate) work: &'a mut Vec<Work>,
-    pub(crate) ctx: &'a mut Ctx<'c>,
+    pub(crate) ctx: Ctx<'a>,
     pub(crate) records: Vec<Record>,
     pub(crate) responses: Vec<(RequestToken, GroupResponse)>,
     /// How to undo the changes that were applied before the log accepted their records, each with the index
@@ -72,7 +73,7 @@ pub(crate) struct DecisionContext<'a, 'c> {
     pub(crate) undo: Vec<(usize, Undo)>,
 }
 
-impl DecisionContext<'_, '_> {
+impl DecisionContext<'_> {
     /// Ends a decision that has nothing to undo.
     pub(crate) fn finish(self) -> Decision<Record, GroupResponse> {
         Decision { records: self.records, responses: self.responses }
@@ -98,6 +99,16 @@ impl DecisionContext<'_, '_> {
     /// Returns the monotonic time `ms` milliseconds from now. Negative values count as 0.
     pub(crate) fn deadline_in(&self, ms: i64) -> Millis {
         self.ctx.now.plus(ms.max(0))
+    }
+
+    /// Sets or restarts a timer, which fires `ms` milliseconds from now.
+    pub(crate) fn set_timer(&mut self, timer: Timer, ms: i64) {
+        self.timers.set(timer, self.deadline_in(ms));
+    }
+
+    /// Adds a line for the broker's log.
+    pub(crate) fn log(&mut self, line: String) {
+        self.log_lines.push(line);
     }
 
     pub(crate) fn respond(&mut self, to: RequestToken, response: GroupResponse) {

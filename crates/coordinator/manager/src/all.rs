@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::BrokerConfig;
-use ottla_groups::GroupsConfig;
+use ottla_groups::Groups;
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_records::Codec;
@@ -11,10 +11,11 @@ use ottla_replica_manager::ReplicaManager;
 use ottla_share_state::state::{ShareStates, StateConfig};
 use ottla_transactions::{ProducerIds, Transactions, TransactionsConfig};
 use ottla_types::{Clock, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, millis};
+use tokio::runtime::Handle;
 
 use crate::{
-    ClusterBrokers, Coordinators, GroupDependencies, MarkerSender, MarkerWriter, ReplicasLog,
-    ShareStateClient, ShareStateDependencies, TransactionDependencies,
+    ClusterBrokers, Coordinators, GroupDependencies, HostedCoordinator, MarkerSender, MarkerWriter,
+    ReplicasLog, ShareStateClient, ShareStateDependencies, TransactionDependencies,
 };
 
 /// Returns a new source of random numbers.
@@ -41,29 +42,36 @@ impl AllCoordinators {
         config: &BrokerConfig,
         replicas: &Arc<ReplicaManager>,
         clock: &Arc<dyn Clock>,
-        groups: GroupsConfig,
         peers: PeerOptions,
         random: NewRandom,
     ) -> Self {
-        let runtime = tokio::runtime::Handle::current();
         let listener = config.listeners.to_brokers.as_str();
-        let share_states = start_share_coordinators(config, replicas, clock, random);
+        let log = |topic, timeout| ReplicasLog::new(replicas.clone(), topic, timeout);
+
+        let share = &config.share_coordinator;
+        let dependencies = ShareStateDependencies::new(StateConfig {
+            updates_per_snapshot: share.updates_per_snapshot,
+            cold_snapshot_interval_ms: share.cold_snapshot_interval_ms,
+            prune_interval_ms: share.prune_interval_ms,
+        });
+        let share_log = log(SHARE_STATE_TOPIC, Duration::from_millis(share.write_timeout_ms.into()));
+        let share_log = share_log.compressing(codec(share.topic_compression_codec));
+        let share_states =
+            start::<ShareStates>(config, share.topic_num_partitions, dependencies, share_log, clock, random);
         let share_state_client = ShareStateClient::new(share_states.clone(), listener, &peers);
 
         let commit_timeout = millis(config.offsets.commit_timeout_ms);
-        let log = |topic| ReplicasLog::new(replicas.clone(), topic, commit_timeout);
-        let groups = Coordinators::start(
-            config.node_id,
+        let groups_log =
+            log(OFFSETS_TOPIC, commit_timeout).compressing(codec(config.offsets.topic_compression_codec));
+        let brokers = Arc::new(ClusterBrokers::new(listener, peers.clone()));
+        let dependencies = GroupDependencies::new(config.into(), share_state_client.clone(), brokers);
+        let groups = start::<Groups>(
+            config,
             config.offsets.topic_num_partitions,
-            GroupDependencies::new(
-                groups,
-                share_state_client.clone(),
-                Arc::new(ClusterBrokers::new(listener, peers.clone())),
-            ),
-            Arc::new(log(OFFSETS_TOPIC).compressing(codec(config.offsets.topic_compression_codec))),
-            clock.clone(),
-            random(),
-            runtime.clone(),
+            dependencies,
+            groups_log,
+            clock,
+            random,
         );
 
         let producer_ids = Arc::new(ProducerIds::default());
@@ -79,17 +87,17 @@ impl AllCoordinators {
                 id_expiration_ms: config.transactions.id_expiration_ms,
             },
             producer_ids: producer_ids.clone(),
-            markers: MarkerSender::start(brokers.clone(), clock.clone(), &runtime),
+            markers: MarkerSender::start(brokers.clone(), clock.clone(), &Handle::current()),
             brokers,
         };
-        let transactions = Coordinators::start(
-            config.node_id,
-            config.transactions.state_log_num_partitions,
+        let partitions = config.transactions.state_log_num_partitions;
+        let transactions = start::<Transactions>(
+            config,
+            partitions,
             dependencies,
-            Arc::new(log(TRANSACTIONS_TOPIC)),
-            clock.clone(),
-            random(),
-            runtime,
+            log(TRANSACTIONS_TOPIC, commit_timeout),
+            clock,
+            random,
         );
         share_states.set_memory_limit(replicas.state_memory());
         groups.set_memory_limit(replicas.state_memory());
@@ -113,28 +121,24 @@ impl AllCoordinators {
     }
 }
 
-fn start_share_coordinators(
+/// Starts the coordinators of one internal topic.
+fn start<C: HostedCoordinator>(
     config: &BrokerConfig,
-    replicas: &Arc<ReplicaManager>,
+    partitions: i32,
+    dependencies: C::Dependencies,
+    log: ReplicasLog,
     clock: &Arc<dyn Clock>,
     random: NewRandom,
-) -> Arc<Coordinators<ShareStates>> {
-    let share = &config.share_coordinator;
-    let dependencies = ShareStateDependencies::new(StateConfig {
-        updates_per_snapshot: share.updates_per_snapshot,
-        cold_snapshot_interval_ms: share.cold_snapshot_interval_ms,
-        prune_interval_ms: share.prune_interval_ms,
-    });
-    let timeout = Duration::from_millis(share.write_timeout_ms.into());
-    let log = ReplicasLog::new(replicas.clone(), SHARE_STATE_TOPIC, timeout);
+) -> Arc<Coordinators<C>> {
+    let log = Arc::new(log);
     Coordinators::start(
         config.node_id,
-        share.topic_num_partitions,
+        partitions,
         dependencies,
-        Arc::new(log.compressing(codec(share.topic_compression_codec))),
+        log,
         clock.clone(),
         random(),
-        tokio::runtime::Handle::current(),
+        Handle::current(),
     )
 }
 

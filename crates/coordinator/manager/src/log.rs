@@ -5,6 +5,7 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_records::{Batch, Codec};
+use ottla_replica_manager::DiskState;
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -82,8 +83,7 @@ pub trait TopicLog: Send + Sync + 'static {
     fn delete_before(&self, partition: i32, offset: Offset) -> Result<(), ErrorCode>;
 
     /// Returns the state of the disk that holds a partition.
-    fn disk_state(&self, partition: i32) -> ottla_replica_manager::DiskState {
-        let _ = partition;
-        ottla_replica_manager::DiskState::Healthy
+    fn disk_state(&self, _partition: i32) -> DiskState {
+        DiskState::Healthy
     }
 }

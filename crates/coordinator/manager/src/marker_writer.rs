@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 use ottla_groups::EndTransaction;
 use ottla_replica_manager::{PendingAck, ReplicaManager};
 use ottla_state_machine::Marker;
-use ottla_storage_core::TransactionEnd;
+use ottla_storage_core::{TransactionEnd, TransactionOutcome};
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use tokio::time::{Instant, timeout_at};
 
@@ -110,11 +110,7 @@ impl MarkerWriter {
             );
         }
         let end = TransactionEnd {
-            marker: if marker.commit {
-                ottla_storage_core::TransactionOutcome::Commit
-            } else {
-                ottla_storage_core::TransactionOutcome::Abort
-            },
+            marker: if marker.commit { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
             coordinator_epoch: marker.coordinator_epoch,
         };
         let replica = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned());

@@ -3,15 +3,14 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-        write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic},
-    },
+use ottla_codec::messages::{
+    ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic},
 };
 use ottla_service::Task;
-use ottla_transactions::{MarkerActions, MarkerQueue, Markers, PendingMarkers, Transactions};
+use ottla_transactions::{
+    MarkerActions, MarkerQueue, Markers, PendingMarkers, Transactions, partitions_by_topic,
+};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -116,23 +115,15 @@ fn send_request(
 }
 
 fn to_wire(unwritten: &PendingMarkers<Shard>) -> WritableTxnMarker {
-    let mut topics: Vec<WritableTxnMarkerTopic> = Vec::new();
-    for TopicPartition { topic, partition } in &unwritten.partitions {
-        match topics.last_mut().filter(|last| **last.name == **topic) {
-            Some(last) => last.partition_indexes.push(*partition),
-            None => topics.push(
-                WritableTxnMarkerTopic::default()
-                    .with_name(TopicName(StrBytes::from_string(topic.to_string())))
-                    .with_partition_indexes(vec![*partition]),
-            ),
-        }
-    }
+    let topics = partitions_by_topic(&unwritten.partitions).map(|(name, indexes)| {
+        WritableTxnMarkerTopic::default().with_name(TopicName(name)).with_partition_indexes(indexes)
+    });
     let Markers { producer, commit, client_version, .. } = &*unwritten.markers;
     WritableTxnMarker::default()
         .with_producer_id(ProducerId(producer.producer_id))
         .with_producer_epoch(producer.producer_epoch)
         .with_transaction_result(*commit)
-        .with_topics(topics)
+        .with_topics(topics.collect())
         .with_coordinator_epoch(unwritten.shard.with_shard(|shard| shard.epoch()))
         .with_transaction_version(i8::try_from(*client_version).unwrap_or(0))
 }

@@ -14,7 +14,7 @@ use ottla_config::StateKind;
 use ottla_metadata::{Image, feature};
 use ottla_transactions::{
     AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds, Response,
-    Transactions, TransactionsConfig, VerifyPartitions,
+    Transactions, TransactionsConfig, VerifyPartitions, partitions_by_topic,
 };
 use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition, millis};
 use tokio::time::{Instant, sleep};
@@ -172,22 +172,15 @@ fn to_wire(
     partitions: &[TopicPartition],
     should_add: bool,
 ) -> AddPartitionsToTxnRequest {
-    let mut topics: Vec<AddPartitionsToTxnTopic> = Vec::new();
-    let mut topic_indexes = HashMap::new();
-    for TopicPartition { topic, partition } in partitions {
-        let index = *topic_indexes.entry(topic).or_insert(topics.len());
-        if index == topics.len() {
-            let name = TopicName(StrBytes::from_string(topic.to_string()));
-            topics.push(AddPartitionsToTxnTopic::default().with_name(name));
-        }
-        topics[index].partitions.push(*partition);
-    }
+    let topics = partitions_by_topic(partitions).map(|(name, indexes)| {
+        AddPartitionsToTxnTopic::default().with_name(TopicName(name)).with_partitions(indexes)
+    });
     let transaction = AddPartitionsToTxnTransaction::default()
         .with_transactional_id(TransactionalId(StrBytes::from_string(producer.transactional_id.to_string())))
         .with_producer_id(ProducerId(producer.producer_id))
         .with_producer_epoch(producer.producer_epoch)
         .with_verify_only(!should_add)
-        .with_topics(topics);
+        .with_topics(topics.collect());
     AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
 }
 

@@ -32,13 +32,10 @@ mod requests;
 mod transaction;
 mod transactions;
 
-pub use command::{
-    AddPartitions, Command, DescribeTransaction, EndTxn, InitProducerId, ListTransactions, ListedTransaction,
-    Markers, Producer, ProducerResult, Response, VerifyPartitions,
-};
+pub use command::*;
 pub use markers::{MarkerActions, MarkerQueue, PendingMarkers};
 pub use producer_ids::ProducerIds;
 pub use query::is_state_name;
-pub use record::Record;
+pub use record::{Record, partitions_by_topic};
 pub use transaction::{NO_EPOCH, NO_PRODUCER_ID, State, Transaction};
 pub use transactions::{Transactions, TransactionsConfig};

@@ -1,7 +1,10 @@
 //! Records of `__transaction_state` in Kafka's encoding. They are written as by Kafka 4.4, with one
 //! additional tagged field, and the records of all older Kafka versions can be read.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_codec::{
@@ -13,6 +16,7 @@ use ottla_codec::{
         },
         versioned::RecordKey,
     },
+    text::wire,
 };
 use ottla_state_machine::RecordError;
 use ottla_types::TopicPartition;
@@ -83,17 +87,18 @@ fn malformed(_: DecodeError) -> RecordError {
 }
 
 fn encode_id(transactional_id: &str) -> Result<Bytes, EncodeError> {
-    let id = StrBytes::from_string(transactional_id.to_owned());
-    encode_key(&TransactionLogKey::default().with_transactional_id(id))
+    encode_key(&TransactionLogKey::default().with_transactional_id(wire(transactional_id)))
 }
 
 fn encode_value(value: &Transaction, is_flexible: bool) -> Result<Bytes, EncodeError> {
+    let topics = partitions_by_topic(&value.partitions)
+        .map(|(topic, ids)| PartitionsSchema::default().with_topic(topic).with_partition_ids(ids));
     let mut record = TransactionLogValue::default()
         .with_producer_id(value.producer_id)
         .with_producer_epoch(value.producer_epoch)
         .with_transaction_timeout_ms(value.timeout_ms)
         .with_transaction_status(value.state as i8)
-        .with_transaction_partitions((value.state != State::Empty).then(|| by_topic(&value.partitions)))
+        .with_transaction_partitions((value.state != State::Empty).then(|| topics.collect()))
         .with_transaction_last_update_timestamp_ms(value.updated_ms)
         .with_transaction_start_timestamp_ms(value.started_ms);
     if is_flexible {
@@ -109,19 +114,13 @@ fn encode_value(value: &Transaction, is_flexible: bool) -> Result<Bytes, EncodeE
     encode_versioned(i16::from(is_flexible), &record)
 }
 
-fn by_topic(partitions: &BTreeSet<TopicPartition>) -> Vec<PartitionsSchema> {
-    let mut topics: Vec<PartitionsSchema> = Vec::new();
-    for TopicPartition { topic, partition } in partitions {
-        match topics.last_mut().filter(|last| *last.topic == **topic) {
-            Some(last) => last.partition_ids.push(*partition),
-            None => topics.push(
-                PartitionsSchema::default()
-                    .with_topic(StrBytes::from_string(topic.to_string()))
-                    .with_partition_ids(vec![*partition]),
-            ),
-        }
-    }
-    topics
+/// Groups partitions by topic, as Kafka's records and messages list them.
+pub fn partitions_by_topic<'a>(
+    all: impl IntoIterator<Item = &'a TopicPartition>,
+) -> impl Iterator<Item = (StrBytes, Vec<i32>)> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    all.into_iter().for_each(|it| topics.entry(&it.topic).or_default().push(it.partition));
+    topics.into_iter().map(|(topic, partitions)| (wire(topic), partitions))
 }
 
 fn decode_value(value: &TransactionLogValue) -> Result<Transaction, RecordError> {

@@ -23,7 +23,8 @@ use ottla_state_machine::{Ctx, Decision, DecisionOf, RequestToken};
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
 use crate::{
-    InitProducerId, Producer, ProducerResult, Record, Response, State, Transaction, Transactions,
+    AddPartitions, EndTxn, InitProducerId, Producer, ProducerResult, Record, Response, State, Transaction,
+    Transactions,
     transaction::bumps_epoch,
     transactions::{RETRY_MS, WaitingPartitions},
 };
@@ -76,31 +77,27 @@ impl Transactions {
         Decision::with(records, from, Response::Producer(response))
     }
 
-    /// Handles [`AddPartitions`](crate::AddPartitions). If `should_wait` is true, the response may be
+    /// Handles [`AddPartitions`]. If `should_wait` is true, the response may be
     /// deferred until the previous transaction is complete.
     pub(crate) fn add_partitions(
         &mut self,
         ctx: &Ctx<'_>,
         from: RequestToken,
-        producer: Producer,
-        partitions: Vec<TopicPartition>,
-        client_version: i16,
-        should_wait: bool,
+        add: AddPartitions,
     ) -> Decided {
-        let id = producer.transactional_id.clone();
+        let id = add.producer.transactional_id.clone();
         let added = self
             .find_transaction(&id)
-            .and_then(|transaction| transaction.add(&producer, &partitions, client_version, ctx.wall.0));
-        if should_wait && added == Err(ErrorCode::CONCURRENT_TRANSACTIONS) {
+            .and_then(|it| it.add(&add.producer, &add.partitions, add.client_version, ctx.wall.0));
+        if add.should_wait && added == Err(ErrorCode::CONCURRENT_TRANSACTIONS) {
             // The markers of the previous transaction are usually written soon, so the request waits for
             // them.
             let until = ctx.now.plus(self.config.next_transaction_wait_ms.into());
-            let waiting = WaitingPartitions { token: from, producer, partitions, client_version, until };
-            self.waiting.entry(id.clone()).or_default().push(waiting);
+            self.waiting.entry(id.clone()).or_default().push(WaitingPartitions { token: from, add, until });
             self.wake_at(&id, until);
             return Decision::nothing();
         }
-        let response = add_partitions_response(&added, partitions.len());
+        let response = add_partitions_response(&added, &add);
         // There is no record after an error, or after a retry that changes nothing (`Ok(None)`).
         let records =
             added.ok().flatten().map(|next| self.records_for_change(ctx, &id, next)).unwrap_or_default();
@@ -127,14 +124,8 @@ impl Transactions {
 
     /// Handles EndTxn. Only clients that use `transaction.version` 2 get a producer id and epoch in the
     /// response.
-    pub(crate) fn end(
-        &mut self,
-        ctx: &Ctx<'_>,
-        from: RequestToken,
-        producer: &Producer,
-        commit: bool,
-        client_version: i16,
-    ) -> Decided {
+    pub(crate) fn end(&mut self, ctx: &Ctx<'_>, from: RequestToken, end: &EndTxn) -> Decided {
+        let EndTxn { ref producer, commit, client_version } = *end;
         let id = &producer.transactional_id;
         let ended = self.find_transaction(id).and_then(|transaction| {
             let next = transaction.end(producer, commit, client_version, &self.producer_ids, ctx.wall.0)?;
@@ -175,11 +166,10 @@ impl Transactions {
     fn complete(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, completed: Transaction) -> Decided {
         let mut next = None;
         let mut responses = Vec::new();
-        for waiting in self.waiting.remove(id).unwrap_or_default() {
-            let WaitingPartitions { producer, partitions, client_version, .. } = waiting;
+        for WaitingPartitions { token, add, .. } in self.waiting.remove(id).unwrap_or_default() {
             let current = next.as_ref().unwrap_or(&completed);
-            let added = current.add(&producer, &partitions, client_version, ctx.wall.0);
-            responses.push((waiting.token, add_partitions_response(&added, partitions.len())));
+            let added = current.add(&add.producer, &add.partitions, add.client_version, ctx.wall.0);
+            responses.push((token, add_partitions_response(&added, &add)));
             next = added.ok().flatten().or(next);
         }
         let mut records = self.records_for_change(ctx, id, completed);
@@ -202,7 +192,7 @@ impl Transactions {
         }
         let concurrent = Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         late.iter()
-            .map(|request| (request.token, add_partitions_response(&concurrent, request.partitions.len())))
+            .map(|request| (request.token, add_partitions_response(&concurrent, &request.add)))
             .collect()
     }
 
@@ -314,7 +304,7 @@ impl Transactions {
 }
 
 /// Returns `NONE` or the error for every partition.
-fn add_partitions_response(added: &Result<Option<Transaction>, ErrorCode>, partitions: usize) -> Response {
+fn add_partitions_response(added: &Result<Option<Transaction>, ErrorCode>, add: &AddPartitions) -> Response {
     let error = added.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-    Response::Partitions(vec![error; partitions])
+    Response::Partitions(vec![error; add.partitions.len()])
 }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use ottla_state_machine::{
     Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, RequestToken, TimerQueue,
 };
-use ottla_types::{ErrorCode, Millis, ProducerId, TopicPartition};
+use ottla_types::{ErrorCode, Millis, ProducerId};
 
 use crate::{
-    AddPartitions, Command, EndTxn, Markers, Producer, ProducerIds, Record, Response, State, Transaction,
+    AddPartitions, Command, Markers, Producer, ProducerIds, Record, Response, State, Transaction,
     VerifyPartitions, invariants::broken_by, query,
 };
 
@@ -65,9 +65,7 @@ impl Default for TransactionsConfig {
 #[derive(Debug)]
 pub(crate) struct WaitingPartitions {
     pub(crate) token: RequestToken,
-    pub(crate) producer: Producer,
-    pub(crate) partitions: Vec<TopicPartition>,
-    pub(crate) client_version: i16,
+    pub(crate) add: AddPartitions,
     /// After this time, the client is told to retry.
     pub(crate) until: Millis,
 }
@@ -162,15 +160,11 @@ impl Core for Transactions {
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> TransactionDecision {
         match command {
             Command::InitProducerId(init) => self.init_producer_id(ctx, from, &init),
-            Command::AddPartitions(AddPartitions { producer, partitions, client_version, should_wait }) => {
-                self.add_partitions(ctx, from, producer, partitions, client_version, should_wait)
-            }
+            Command::AddPartitions(add) => self.add_partitions(ctx, from, add),
             Command::VerifyPartitions(VerifyPartitions { producer, partitions }) => {
                 Decision::answer(from, Response::Partitions(self.verify_partitions(&producer, &partitions)))
             }
-            Command::End(EndTxn { producer, commit, client_version }) => {
-                self.end(ctx, from, &producer, commit, client_version)
-            }
+            Command::End(end) => self.end(ctx, from, &end),
             Command::MarkersWritten { producer, partitions } => {
                 self.on_markers_written(ctx, &producer, &partitions)
             }

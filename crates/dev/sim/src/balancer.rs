@@ -185,7 +185,7 @@ impl Balancer {
     fn give_up(&mut self, env: &mut Env<'_>, phase: &Phase) {
         if matches!(phase, Phase::Sending(_)) {
             env.trace_line(|| "a request of the balancer has failed".into());
-            self.rules.on_request_failed();
+            self.rules.on_request_failed(ottla_types::ErrorCode::REQUEST_TIMED_OUT);
         }
         self.rest(env);
     }

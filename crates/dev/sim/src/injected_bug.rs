@@ -54,9 +54,9 @@ faults! {
     HighWatermarkEarly = "high-watermark-early", by "in-sync-have-all", with [];
     /// Fetches carry no epochs, neither the leader's nor that of the last record.
     IgnoreLeaderEpochs = "ignore-leader-epochs", by "in-sync-have-all", with [];
-    /// A restarted controller has forgotten its term and its vote.
-    ForgetHardState = "forget-hard-state", by "replicas-recover", with [blackouts];
-    /// Raft writes its log and hard state but does not sync them.
+    /// A controller syncs raft's log, but not the metadata log, which is all that Kafka reads.
+    MetadataLogUnsynced = "metadata-log-unsynced", by "metadata-equal", with [blackouts, switches_to_kafka];
+    /// A controller writes its logs and raft's hard state, but does not sync them.
     RaftForgetsToSync = "raft-forgets-to-sync", by "metadata-equal", with [blackouts];
     /// A leader acknowledges an acks=all write as soon as it has appended the batch.
     AckBeforeReplication = "ack-before-replication", by "acknowledged-is-committed", with [];

@@ -8,6 +8,7 @@ mod bit_rot;
 mod brokers;
 mod cleaners;
 mod gray_failures;
+mod kafka;
 mod majority;
 
 use ottla_types::NodeId;
@@ -22,6 +23,7 @@ use crate::{
 };
 
 pub(crate) use bit_rot::{has_corruption, is_repairable};
+pub(crate) use kafka::maybe_switch_to_kafka;
 pub(crate) use majority::admit_change;
 use majority::is_dispensable;
 

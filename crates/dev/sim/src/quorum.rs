@@ -46,6 +46,15 @@ pub(crate) struct MetadataBatch {
     pub(crate) metadata: Vec<MetadataEntry>,
 }
 
+impl MetadataBatch {
+    pub(crate) fn decode(batch: &ottla_records::Batch) -> Self {
+        let header = &batch.header;
+        let epoch = header.partition_leader_epoch;
+        let metadata = records::decode(batch, epoch).expect("the controller writes valid records");
+        Self { base: header.base_offset, next: header.next_offset(), epoch, metadata }
+    }
+}
+
 /// The disk of a controller.
 #[derive(Default)]
 pub(crate) struct QuorumDisk {
@@ -79,8 +88,13 @@ impl QuorumDisk {
         self.metadata.last().map_or(0, |batch| batch.next)
     }
 
-    /// Adds the batches that are new in the log. Returns the index of the first one.
-    fn follow(&mut self, log: &dyn MetadataLog) -> usize {
+    /// Returns the files that a Kafka controller would use.
+    pub(crate) fn files(&self) -> MemoryDisk {
+        self.disk.clone()
+    }
+
+    /// Adds the batches before `high_watermark` that are new in the log. Returns the index of the first one.
+    fn follow(&mut self, log: &dyn MetadataLog, high_watermark: Offset) -> usize {
         self.metadata.truncate(self.metadata.len() - self.premature);
         self.premature = 0;
         if log.start() > self.end() {
@@ -91,15 +105,9 @@ impl QuorumDisk {
         let from = self.end().max(log.start());
         let metadata = &mut self.metadata;
         log.read(from, &mut |batch| {
-            let header = &batch.header;
-            let epoch = header.partition_leader_epoch;
-            let decoded = records::decode(&batch, epoch).expect("the controller writes valid records");
-            metadata.push(Arc::new(MetadataBatch {
-                base: header.base_offset,
-                next: header.next_offset(),
-                epoch,
-                metadata: decoded,
-            }));
+            if batch.header.base_offset < high_watermark {
+                metadata.push(Arc::new(MetadataBatch::decode(&batch)));
+            }
             Ok(())
         })
         .expect("reads from memory cannot fail");
@@ -123,7 +131,7 @@ impl KeyValueStore for Unsynced {
         self.0.scan(from, to, visit)
     }
 
-    fn write(&mut self, changes: Vec<KeyChange>, _: bool) -> Result<(), RaftError> {
+    fn write(&self, changes: Vec<KeyChange>, _: bool) -> Result<(), RaftError> {
         self.0.write(changes, false)
     }
 }
@@ -268,11 +276,9 @@ impl Controller {
     ) -> Self {
         let dynamic = env.variant.is_dynamic();
         let mut raft_disk = disk.quorum.disk.open();
-        let keys = &mut raft_disk.keys;
-        if env.has_bug(InjectedBug::ForgetHardState) {
-            // Raft's hard state has the key `h`.
-            keys.write(vec![KeyChange::DeleteRange(b"h".to_vec(), b"i".to_vec())], true)
-                .expect("writes to memory cannot fail");
+        let keys = &raft_disk.keys;
+        if env.has_bug(InjectedBug::MetadataLogUnsynced) || env.has_bug(InjectedBug::RaftForgetsToSync) {
+            disk.quorum.disk.ignore_log_syncs();
         }
         if env.has_bug(InjectedBug::VoteAlone)
             && keys.get(b"c").expect("reads from memory cannot fail").is_some()
@@ -297,7 +303,7 @@ impl Controller {
         let core = open(env, options, raft_disk);
         disk.quorum.metadata.clear();
         disk.quorum.premature = 0;
-        disk.quorum.follow(core.log());
+        disk.quorum.follow(core.log(), core.status().high_watermark);
         env.note(Observation::MetadataCommitted { from: 0 });
         let others = controllers.iter().copied().filter(|id| dynamic && *id != env.node).collect();
         let mut controller = Self {
@@ -476,8 +482,8 @@ impl Controller {
             core.process(ctx, &mut |output| match output {
                 Output::Send(more) => messages.extend(more),
                 // A snapshot may replace these batches before the call returns.
-                Output::Committed(_) => {
-                    let from = disk.quorum.follow(&log);
+                Output::Committed(state) => {
+                    let from = disk.quorum.follow(&log, state.image.position.offset + 1);
                     first_new = Some(first_new.map_or(from, |first| first.min(from)));
                 }
                 Output::Response(token, answer) => answers.push((token, answer)),

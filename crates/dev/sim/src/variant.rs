@@ -110,6 +110,9 @@ options! {
     bit_rot_with_absent_copies: 250,
     /// Replicas compact the topics of groups and transactions.
     compacts: 500,
+    /// Kafka's controllers take over the disks of stopped ones for a while (ADR 0092). This happens only if
+    /// the voters and their disks stay the same, because Kafka does not survive all of the other faults.
+    switches_to_kafka: 300,
     /// Two clusters mirror each other. No seed draws this: see [`RunFeatures::with_mirrors`].
     mirrors: 0,
 }
@@ -128,6 +131,7 @@ impl RunFeatures {
             balances: false,
             blocks_ports: false,
             steps_clock: false,
+            switches_to_kafka: false,
             ..drawn
         }
     }
@@ -149,6 +153,7 @@ impl RunFeatures {
             bit_rot: false,
             steps_clock: false,
             unclean_internal: false,
+            switches_to_kafka: false,
             ..self
         }
     }

@@ -221,7 +221,7 @@ impl World {
             Event::Wake(addr) => self.wake(at, addr),
             Event::Nemesis => {
                 crate::nemesis::cause_fault(self);
-                Ok(())
+                crate::nemesis::maybe_switch_to_kafka(self)
             }
             Event::Restart(node) => self.start(node),
         }

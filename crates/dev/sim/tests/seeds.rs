@@ -6,11 +6,16 @@ mod size;
 
 use ottla_sim::{InjectedBug, Options, Report, run};
 
-/// Number of seeds that always run. `scripts/test explore` runs fresh ones.
+/// Number of seeds that always run in the full size. `scripts/test explore` runs fresh ones.
 const FEWEST_SEEDS: u64 = 40;
 /// The limit for the seeds that are added until each kind of event has occurred often enough. The test fails
 /// if one is still too rare by then.
 const MOST_SEEDS: u64 = 300;
+
+/// The short run has a quarter of the seeds and of the events, but still each kind of event.
+fn divisor() -> usize {
+    size::sized(4, 1)
+}
 
 /// Returns the kinds of events that were too rare. A check proves nothing if the events that it checks never
 /// occur.
@@ -45,7 +50,7 @@ fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
         ("balance.cordoned", sum(|it| it.balance.cordoned), 1),
         ("balance.dead", sum(|it| it.balance.dead), 1),
     ];
-    counts.into_iter().filter(|(_, count, too_few)| count <= too_few).collect()
+    counts.into_iter().filter(|(_, count, too_few)| *count <= too_few / divisor()).collect()
 }
 
 fn passed(seed: u64) -> Result<Report, String> {
@@ -55,7 +60,7 @@ fn passed(seed: u64) -> Result<Report, String> {
 #[test]
 fn keeps_all_promises_when_features_and_faults_mix() {
     let mut reports = Vec::new();
-    let mut seeds = 0..FEWEST_SEEDS;
+    let mut seeds = 0..FEWEST_SEEDS / divisor() as u64;
     while seeds.end <= MOST_SEEDS {
         for result in parallel::map(&seeds.clone().collect::<Vec<_>>(), passed) {
             reports.push(result.unwrap_or_else(|failure| panic!("{failure}")));
@@ -77,7 +82,7 @@ fn keeps_all_promises_when_features_and_faults_mix() {
 #[test]
 fn repeats_a_run_when_the_seed_is_equal() {
     let options = Options { steps: 1_000, ..Options::default() };
-    for seed in 0..6 {
+    for seed in 0..size::sized(2, 6) {
         let result = || run(seed, &options).unwrap_or_else(|failure| panic!("{failure}"));
         assert_eq!(result(), result(), "seed {seed}");
     }

@@ -23,6 +23,7 @@ mod query;
 pub mod snapshots;
 mod status;
 pub mod topics;
+mod window;
 
 pub use cursor::{AcceptedBatches, Cursor, CursorParams, SourceLog, next_epoch_to_ask};
 pub use display::PartitionRow;
@@ -30,3 +31,4 @@ pub use problem::{DOUBT, MirrorProblem};
 pub use progress::{Progress, SourceOffsets};
 pub use query::{Action, Query};
 pub use status::{GroupState, GroupStatus, Note, PartitionStatus, Status, TopicStatus};
+pub use window::ReplicationWindow;

@@ -147,6 +147,12 @@ impl Snapshots {
         self.queue.back()
     }
 
+    /// True if the source has listed all groups of a local partition of `__consumer_offsets`, but not this
+    /// one. Until then, the copied offsets of that group are kept from expiring.
+    pub fn lacks(&self, shard: i32, group: &str) -> bool {
+        self.newest().is_some_and(|it| it.shards.contains(&shard) && !it.groups.contains_key(group))
+    }
+
     /// Returns the newest snapshot that is covered.
     pub fn covered(&self) -> Option<&Snapshot> {
         self.is_covered.then(|| &self.queue[0])

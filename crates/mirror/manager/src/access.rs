@@ -9,17 +9,15 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::{CallError as _, Destination, Error, text, topic_name};
-use ottla_codec::messages::{
-    DescribeGroupsRequest, DescribeTransactionsRequest, MetadataRequest,
-    metadata_request::MetadataRequestTopic,
-};
+use ottla_client::{Destination, Error, text};
+use ottla_codec::messages::{DescribeGroupsRequest, DescribeTransactionsRequest};
 use ottla_config::SaslCredentials;
 use ottla_mirror_core::{
     Note, Status, acls,
     compare::{AccessReport, DifferenceKind},
 };
 use ottla_mirror_state::Acl;
+use ottla_net::peer::PeerError;
 use ottla_types::{ErrorCode, MirrorState, is_topic_name};
 
 use crate::{
@@ -89,18 +87,14 @@ impl MirrorLink {
         acls: &BTreeSet<Acl>,
         report: &mut Status,
     ) -> Result<(), Error> {
-        let Source { client, settings, .. } = &*metadata.source;
+        let Source { client, settings, fetchers, .. } = &*metadata.source;
         let mut topics = self.probes("topics.include", &|name| settings.selects_topic(name));
         // A source that allows everyone still hides the topics that have ACLs for other users.
         let guarded =
             acls.iter().filter(|acl| acl.resource_type == Acl::TOPIC && settings.selects_topic(&acl.name));
         topics.extend(guarded.map(|acl| acl.name.clone()).filter(|name| !metadata.topics.contains_key(name)));
-        let topics =
-            topics.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.collect()))
-            .with_allow_auto_topic_creation(false);
-        let (_, response) = client.once_in_versions(4..=9, Destination::Any, |_| request).await?;
+        let topics = topics.into_iter().map(Into::into).collect();
+        let (_, response) = metadata.source.describe_topics(Destination::Any, &topics).await?;
         if response.topics.iter().any(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0) {
             report.notes.insert(hidden(DifferenceKind::Topics));
         }
@@ -111,7 +105,15 @@ impl MirrorLink {
         let groups = self.probes("groups.include", &|id| settings.selects_group(id));
         let request =
             DescribeGroupsRequest::default().with_groups(groups.iter().map(|id| text(id).into()).collect());
-        let (_, response) = client.once_in_versions(0..=5, Destination::Any, |_| request).await?;
+        // A broker that is not the coordinator refuses these groups, and an Ottla broker closes a connection
+        // that keeps getting that error. The probe therefore has a connection of its own.
+        let Some((host, port)) = metadata.brokers.first().map(|it| &it.address) else { return Ok(()) };
+        let peer = fetchers.separate(None, host, *port);
+        let (_, response) = match peer.request(0..=5, |_| request).await {
+            Err(PeerError::Unsupported { .. }) => return Ok(()),
+            response => response
+                .map_err(|it| Error::from_code(ErrorCode::NETWORK_EXCEPTION, Some(&it.to_string())))?,
+        };
         // A user who may describe the cluster sees all groups, and gets an error for those it cannot read.
         if response.groups.iter().any(|it| it.error_code == ErrorCode::GROUP_AUTHORIZATION_FAILED.0)
             && client.acls(PROBE_ACLS).await.is_err()

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ottla_client::OffsetSpec;
 use ottla_mirror_core::{Note, Status};
 use ottla_replica_manager::PendingAck;
-use ottla_types::{MirrorState, Offset, TopicPartition};
+use ottla_types::{MirrorState, Offset};
 
 use crate::{
     link::{LedPartition, MirrorLink},
@@ -33,16 +33,8 @@ impl MirrorLink {
             let local = Some(led.replica.view()).filter(|it| it.leads_mirror && it.log_end == end)?;
             Some((led.replica.name().clone(), led.replica.make_mirrored_log_durable(local.leader_epoch)?))
         });
-        let pending_acks = pending_acks.collect();
-        let mut report = self.await_durable(pending_acks).await;
-        report.notes.extend(disagreement.map(Note::error));
-        Ok(report)
-    }
-
-    /// Waits for two acknowledgements per partition, one for replication and one for the leader's fsync.
-    /// Returns a report in which a partition is complete if both have succeeded.
-    async fn await_durable(&self, pending_acks: Vec<(TopicPartition, [PendingAck; 2])>) -> Status {
-        let (partitions, pending_acks): (Vec<_>, Vec<_>) = pending_acks.into_iter().unzip();
+        // Each partition has two acknowledgements, one for replication and one for the leader's fsync.
+        let (partitions, pending_acks): (Vec<_>, Vec<_>) = pending_acks.unzip();
         let codes = PendingAck::wait_all(pending_acks.as_flattened(), DURABILITY_TIMEOUT).await;
         let mut report = self.partition_report();
         for (topic_partition, codes) in partitions.iter().zip(codes.chunks(2)) {
@@ -53,7 +45,8 @@ impl MirrorLink {
                 status.is_complete = codes.iter().all(|code| code.is_ok());
             }
         }
-        report
+        report.notes.extend(disagreement.map(Note::error));
+        Ok(report)
     }
 
     /// Requests the source's end offsets of the partitions that this broker leads, and records them in their

@@ -32,15 +32,15 @@ use std::{
 use ottla_client::Address;
 use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
 use ottla_config::MemoryPool;
-use ottla_mirror_core::{AcceptedBatches, Cursor, CursorParams, MirrorProblem, SourceOffsets};
+use ottla_mirror_core::{
+    AcceptedBatches, Cursor, CursorParams, MirrorProblem, ReplicationWindow, SourceOffsets,
+};
 use ottla_mirror_state::MirrorChange;
 use ottla_net::{
     blocking::block_in_place_if,
     peer::{Peer, PeerError},
 };
-use ottla_replica_core::fetcher::{
-    FetchLimits, FetcherCore, LogPosition, ResponseAction, SessionRequest, Step,
-};
+use ottla_replica_core::fetcher::{FetchLimits, FetcherCore, LogPosition, SessionRequest, Step};
 use ottla_replica_manager::{FrameRef, LogEnd, MirrorWriteError, Replica};
 use ottla_types::{Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, TopicId, TopicPartitionId, millis};
 use tokio::{
@@ -107,12 +107,14 @@ struct PartitionState {
     job: PartitionToMirror,
     cursor: Option<Cursor>,
     backoff: Backoff,
+    window: ReplicationWindow,
 }
 
 impl PartitionState {
     fn must_wait(&self) -> bool {
         let LedPartition { replica, progress, .. } = &*self.job.led;
-        replica.awaits_followers() || self.cursor.as_ref().is_some_and(|it| it.is_held(&progress.lock()))
+        replica.awaits_followers(self.window.required)
+            || self.cursor.as_ref().is_some_and(|it| it.is_held(&progress.lock()))
     }
 }
 
@@ -240,7 +242,7 @@ impl Fetcher {
                 job.led.progress.lock().problem.get_or_insert(MirrorProblem::Unchecked);
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                PartitionState { job, cursor: None, backoff: RETRY }
+                PartitionState { job, cursor: None, backoff: RETRY, window: ReplicationWindow::default() }
             });
             self.entries.insert(key, entry);
         }
@@ -341,8 +343,8 @@ impl Fetcher {
     ) -> Result<(), MirrorProblem> {
         // The core only decides whether the response is outdated. The partition's error code is handled
         // below.
-        let is_current = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
-        let (true, Some(PartitionState { job, cursor: Some(cursor), backoff })) =
+        let is_current = self.core.check(&key, ErrorCode::NONE, self.now()).is_some();
+        let (true, Some(PartitionState { job, cursor: Some(cursor), backoff, window })) =
             (is_current, self.entries.get_mut(&key))
         else {
             return Ok(());
@@ -374,9 +376,11 @@ impl Fetcher {
                     replica.name()
                 );
             }
-            self.link.copied_bytes.add(accepted.batches.iter().map(|batch| batch.bytes.len() as u64).sum());
+            let bytes: usize = accepted.batches.iter().map(|batch| batch.bytes.len()).sum();
+            self.link.copied_bytes.add(bytes as u64);
             backoff.reset();
-            if replica.awaits_followers() {
+            window.record_append(bytes, cursor.log_end());
+            if replica.awaits_followers(window.required) {
                 self.awaiting_followers.insert(key);
             }
         }

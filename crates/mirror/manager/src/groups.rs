@@ -76,11 +76,11 @@ impl MirrorLink {
         let logs = self.merge_other_brokers(self.describe(), Action::Describe).await;
         report.group_partitions = self.group_partitions();
         let mut snapshot = None;
-        if let Some(source_metadata) = source_metadata {
+        if let Some(source_metadata) = &source_metadata {
             if source_metadata.source.settings.follows_deletions() {
                 self.follow_log_starts(logs.deletable_before(asked_at));
             }
-            let taken = Box::pin(self.take_snapshot(&source_metadata, is_exact, &mut report)).await;
+            let taken = Box::pin(self.take_snapshot(source_metadata, is_exact, &mut report)).await;
             snapshot = taken.map_err(|text| report.notes.insert(Note::error(text))).ok();
         }
         let has_source = snapshot.is_some();
@@ -92,7 +92,9 @@ impl MirrorLink {
                 led.progress.lock().position_limit = *limit;
             }
         }
-        Box::pin(self.store_groups(&snapshots, &mut report)).await;
+        // After the first cutover, a group that is deleted at the source may have moved here.
+        let source = if has_source && !self.has_cut_over() { source_metadata.as_deref() } else { None };
+        Box::pin(self.store_groups(&snapshots, source, &mut report)).await;
         if let Some(covered) = snapshots.covered() {
             let stored = covered.shards.iter().filter(|it| report.group_partitions.get(it) == Some(&true));
             self.stored_at.lock().extend(stored.map(|shard| (*shard, covered.taken_at)));

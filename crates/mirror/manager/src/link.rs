@@ -101,7 +101,7 @@ pub(crate) struct MirrorLink {
     pub(crate) mirror: Mirror,
     pub(crate) context: Arc<MirrorContext>,
     /// Empty while the settings cannot be used, as with a missing key store.
-    source: OnceLock<Arc<Source>>,
+    pub(crate) source: OnceLock<Arc<Source>>,
     /// The source's last metadata, or the reason why there is none. `None` before the first attempt.
     pub(crate) source_metadata: watch::Sender<Option<Result<Arc<SourceMetadata>, String>>>,
     /// Triggers an early refresh of the source's metadata.
@@ -130,12 +130,9 @@ pub(crate) struct MirrorLink {
 impl MirrorLink {
     pub(crate) fn new(name: String, mirror: Mirror, context: Arc<MirrorContext>) -> Self {
         let config = context.replicas.config();
+        let listener = &config.listeners.to_brokers;
         Self {
-            brokers: broker_client(
-                context.replicas.clone(),
-                context.peers.clone(),
-                &config.listeners.to_brokers,
-            ),
+            brokers: broker_client(context.replicas.clone(), context.peers.clone(), listener),
             name,
             mirror,
             context,
@@ -295,15 +292,9 @@ impl MirrorLink {
                 }
             }
             let state = topic.state.name().to_owned();
-            status.topics.insert(
-                topic.topic.name.to_string(),
-                TopicStatus {
-                    state,
-                    partitions,
-                    is_in_doubt: topic.is_in_doubt,
-                    is_excluded: self.is_excluded(&topic),
-                },
-            );
+            let is_excluded = self.is_excluded(&topic);
+            let entry = TopicStatus { state, partitions, is_in_doubt: topic.is_in_doubt, is_excluded };
+            status.topics.insert(topic.topic.name.to_string(), entry);
         }
         status
     }

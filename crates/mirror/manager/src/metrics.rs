@@ -64,22 +64,14 @@ impl MetricsSource for Mirrors {
                 }
             }
         }
-        let mut family =
-            text.gauge("ottla_mirror_errors", "Errors about the source, its topics, groups or ACLs");
-        for report in &reports {
-            family.sample(
-                &mirror_labels(&report.name),
-                report.notes.iter().filter(|note| note.is_error).count(),
-            );
-        }
-        let mut family = text.counter("ottla_mirror_copied_bytes_total", "Bytes of the copied batches");
-        for link in &links {
-            family.sample(&mirror_labels(&link.name), link.copied_bytes.get());
-        }
+        let errors =
+            reports.iter().map(|it| (&it.name, it.notes.iter().filter(|note| note.is_error).count()));
+        let help = "Errors about the source, its topics, groups or ACLs";
+        text.gauge("ottla_mirror_errors", help).by("mirror", errors);
+        let copied = links.iter().map(|link| (&link.name, link.copied_bytes.get()));
+        text.counter("ottla_mirror_copied_bytes_total", "Bytes of the copied batches").by("mirror", copied);
+        let skipped = links.iter().map(|link| (&link.name, link.skipped_records.get()));
         let help = "Offsets that the source has deleted before they were copied";
-        let mut family = text.counter("ottla_mirror_skipped_records_total", help);
-        for link in &links {
-            family.sample(&mirror_labels(&link.name), link.skipped_records.get());
-        }
+        text.counter("ottla_mirror_skipped_records_total", help).by("mirror", skipped);
     }
 }

@@ -53,21 +53,14 @@ impl MirrorLink {
             let source_metadata = metadata_updates.borrow_and_update().clone();
             // True if the local leaders and configs are the same as in the previous iteration.
             let is_fresh = std::mem::replace(&mut seen_version, self.local_version()) == seen_version;
-            let planned = source_metadata
-                .as_ref()
-                .map(|source_metadata| self.plan_routes(source_metadata, is_fresh))
-                .unwrap_or_default();
+            let planned = source_metadata.map(|it| self.plan_routes(&it, is_fresh)).unwrap_or_default();
             fetchers.retain(|route, _| planned.contains_key(route));
             let leaders: Vec<NodeId> = planned.keys().map(|route| route.leader).collect();
-            for (route, (source_metadata, partitions)) in planned {
+            for (route, partitions) in planned {
                 let (sender, _) = fetchers.entry(route.clone()).or_insert_with(|| {
                     let (sender, jobs) = watch::channel(Jobs::default());
-                    let fetcher = Fetcher::new(
-                        self.clone(),
-                        source_metadata.source.clone(),
-                        route.leader,
-                        &route.address,
-                    );
+                    let source = self.source.get().expect("routes come from the source's metadata").clone();
+                    let fetcher = Fetcher::new(self.clone(), source, route.leader, &route.address);
                     (sender, Task::start("mirror-fetcher", fetcher.run(jobs).boxed()))
                 });
                 let fetchers_of_leader = leaders.iter().filter(|leader| **leader == route.leader).count();
@@ -101,21 +94,14 @@ impl MirrorLink {
         &self,
         source_metadata: &Result<Arc<SourceMetadata>, String>,
         is_fresh: bool,
-    ) -> HashMap<Route, (Arc<SourceMetadata>, Vec<PartitionToMirror>)> {
+    ) -> HashMap<Route, Vec<PartitionToMirror>> {
         self.led_partitions.lock().retain(|_, led| led.replica.view().is_leader);
-        let mut planned = HashMap::<_, (_, Vec<_>)>::new();
+        let mut planned = HashMap::<_, Vec<_>>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
             for led in self.led_partitions_of(topic) {
-                let source_metadata =
-                    source_metadata.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
-                match source_metadata.and_then(|source_metadata| {
-                    Ok((source_metadata, route_partition(source_metadata, topic, &led)?))
-                }) {
-                    Ok((source_metadata, (route, job))) => planned
-                        .entry(route)
-                        .or_insert_with(|| (source_metadata.clone(), Vec::new()))
-                        .1
-                        .push(job),
+                let known = source_metadata.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
+                match known.and_then(|known| route_partition(known, topic, &led)) {
+                    Ok((route, job)) => planned.entry(route).or_default().push(job),
                     Err(problem) => {
                         self.refresh_requested.notify_one();
                         if is_fresh || !problem.is_failure() {
@@ -156,12 +142,7 @@ fn route_partition(
         holds_positions: topic.holds_positions(&source_metadata.source.settings),
     };
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(led.replica.name());
-    Ok((
-        Route {
-            leader,
-            address: broker.address.clone(),
-            number: hash % source_metadata.source.settings.fetchers,
-        },
-        PartitionToMirror { led: led.clone(), params, source_id: source_topic.id, source_epoch },
-    ))
+    let number = hash % source_metadata.source.settings.fetchers;
+    let job = PartitionToMirror { led: led.clone(), params, source_id: source_topic.id, source_epoch };
+    Ok((Route { leader, address: broker.address.clone(), number }, job))
 }

@@ -104,16 +104,7 @@ impl SourceMetadata {
     }
 
     async fn confirm_at(&self, broker: NodeId, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
-        let request_topics =
-            topics.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(request_topics.collect()))
-            .with_allow_auto_topic_creation(false);
-        let result = self
-            .source
-            .client
-            .once_in_versions(4..=RELIABLE_EPOCHS, Destination::Node(broker), |_| request)
-            .await;
+        let result = self.source.describe_topics(Destination::Node(broker), topics).await;
         let (version, response) =
             result.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
         self.leaders(topics).confirm(&self.source.parse_metadata(version, response).leaders(topics))
@@ -201,11 +192,8 @@ impl Source {
         let request = |_| MetadataRequest::default().with_topics(None);
         let metadata_broker = *self.metadata_broker.lock();
         if let MetadataBroker { broker: Some(broker), is_usable: true } = metadata_broker {
-            match self
-                .client
-                .once("Metadata", Destination::Node(broker), METADATA_BROKER_TIMEOUT, request)
-                .await
-            {
+            let to = Destination::Node(broker);
+            match self.client.once("Metadata", to, METADATA_BROKER_TIMEOUT, request).await {
                 Ok((version, response)) if !response.brokers.is_empty() => {
                     return Ok(self.parse_metadata(version, response));
                 }
@@ -226,27 +214,29 @@ impl Source {
         });
         let mut brokers: Vec<Node> = brokers.collect();
         brokers.sort_by_key(|broker| broker.id);
-        let topics =
-            response.topics.iter().filter(|topic| !topic.partitions.is_empty()).filter_map(|topic| {
-                let leaders = topic.partitions.iter().map(|partition| {
-                    (
-                        partition.partition_index,
-                        (
-                            partition.leader_id.0,
-                            if version >= RELIABLE_EPOCHS { partition.leader_epoch } else { -1 },
-                        ),
-                    )
-                });
-                let name = topic.name.as_ref().filter(|name| is_topic_name(name))?.to_string();
-                let replicas =
-                    topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min()?;
-                Some((
-                    name,
-                    SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect(), replicas },
-                ))
-            });
+        let reliable = |epoch| if version >= RELIABLE_EPOCHS { epoch } else { -1 };
+        let topics = response.topics.iter().filter_map(|topic| {
+            let name = topic.name.as_ref().filter(|name| is_topic_name(name))?.to_string();
+            let partitions = topic.partitions.iter();
+            let replicas = partitions.clone().map(|partition| partition.replica_nodes.len()).min()?;
+            let leaders =
+                partitions.map(|it| (it.partition_index, (it.leader_id.0, reliable(it.leader_epoch))));
+            Some((name, SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect(), replicas }))
+        });
         let cluster_id = response.cluster_id.as_deref().unwrap_or_default().escape_debug().to_string();
         SourceMetadata { source: self.clone(), cluster_id, brokers, topics: topics.collect() }
+    }
+
+    /// Requests the metadata of topics by name, without creating them. Also returns the response's version.
+    pub(crate) async fn describe_topics(
+        &self,
+        to: Destination<'_>,
+        names: &BTreeSet<Arc<str>>,
+    ) -> Result<(i16, MetadataResponse), Error> {
+        let topics = names.iter().map(|it| MetadataRequestTopic::default().with_name(Some(topic_name(it))));
+        let request = MetadataRequest::default().with_topics(Some(topics.collect()));
+        let request = request.with_allow_auto_topic_creation(false);
+        self.client.once_in_versions(4..=RELIABLE_EPOCHS, to, |_| request).await
     }
 
     /// Returns the configs to copy for each topic, in their order.
@@ -281,12 +271,8 @@ impl Source {
 
     /// Returns a warning for each API that the source lacks.
     pub(crate) fn warnings(&self) -> Vec<Note> {
-        self.missing_apis
-            .lock()
-            .iter()
-            .filter(|it| *it.1)
-            .map(|it| Note::warning((*it.0).to_owned()))
-            .collect()
+        let apis = self.missing_apis.lock();
+        apis.iter().filter(|it| *it.1).map(|it| Note::warning((*it.0).to_owned())).collect()
     }
 
     /// True if the last call of [`acls`](Self::acls) has asked the source, and it knows that request.

@@ -102,9 +102,8 @@ impl MirrorLink {
         }
         while !changes.is_empty() {
             let next = changes.split_off(changes.len().saturating_sub(MAX_CONCURRENT_CHANGES));
-            report
-                .notes
-                .extend(join_all(next.into_iter().map(|it| self.copy_topic(it))).await.into_iter().flatten());
+            let notes = join_all(next.into_iter().map(|change| self.copy_topic(change))).await;
+            report.notes.extend(notes.into_iter().flatten());
         }
         Box::pin(self.copy_group_configs(&source_metadata.source, report)).await;
         Ok(())
@@ -169,11 +168,8 @@ impl MirrorLink {
             let defaults = Replication::new(replicas, broker.topic_defaults.min_insync_replicas);
             let creation = source_topic.creation(name, settings, &configs, defaults, image.brokers.len());
             let replicas = creation.replicas.filter(|count| *count > 0).unwrap_or(defaults.replicas);
-            report.notes.extend(compare::weaker_replication(
-                name,
-                at_source,
-                Replication { replicas, ..at_source },
-            ));
+            let here = Replication { replicas, ..at_source };
+            report.notes.extend(compare::weaker_replication(name, at_source, here));
             return Some(creation);
         };
         let local = broker.topic(image.topic_config(name));

@@ -47,6 +47,11 @@ pub fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) ->
     topics
 }
 
+/// Returns the partitions of a topic that have these indexes. This is the inverse of [`by_topic`].
+pub fn partitions_of<'a>(topic: &'a str, indexes: &'a [i32]) -> impl Iterator<Item = TopicPartition> + 'a {
+    indexes.iter().map(move |index| TopicPartition::new(topic, *index))
+}
+
 fn ids(ids: &[BrokerId]) -> Vec<NodeId> {
     ids.iter().map(|id| id.0).collect()
 }

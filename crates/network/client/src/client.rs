@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    CallError, Error, Node,
+    Error, Node,
     retries::{NOTICE_AFTER, Retries, waiting_message},
 };
 
@@ -73,7 +73,7 @@ pub struct Client {
     /// Nodes of the cluster, as far as they are known.
     pub(crate) nodes: Mutex<Vec<Node>>,
     /// Timeout of a call with all its attempts (`default.api.timeout.ms`).
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Timeout of one request (`request.timeout.ms`).
     pub(crate) request_timeout: Duration,
     notice: Option<fn(&str)>,
@@ -151,13 +151,13 @@ impl Client {
     /// # Errors
     /// The error of `on_response`, or the reason why there is no response. Retriable errors are only returned
     /// after [`ClientOptions::timeout`].
-    pub async fn call<R: Request<Response: ErrorCodes>, T, E: CallError>(
+    pub async fn call<R: Request<Response: ErrorCodes>, T>(
         &self,
         name: &str,
         to: Destination<'_>,
         request: impl Fn(i16) -> R + Sync,
-        mut on_response: impl FnMut(i16, R::Response) -> Result<T, E>,
-    ) -> Result<T, E> {
+        mut on_response: impl FnMut(i16, R::Response) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let mut retries = Retries::new(name, self.timeout, self.notice);
         loop {
             if let Some(response) = self.attempt(&mut retries, to, AnyRequest::new(&request)).await? {
@@ -165,6 +165,30 @@ impl Client {
                 match on_response(version, response) {
                     Ok(value) => return Ok(value),
                     Err(error) => retries.on_error(error)?,
+                }
+            }
+        }
+    }
+
+    /// Like [`call`](Self::call), for a request that is the same in all versions. It is repeated while the
+    /// first error code of the response says that it must go to another node, or that the node is loading.
+    ///
+    /// # Errors
+    /// The reason why there is no response. The caller must still check the response's error codes.
+    pub async fn send<R: Request<Response: ErrorCodes> + Clone + Sync>(
+        &self,
+        name: &str,
+        to: Destination<'_>,
+        request: R,
+    ) -> Result<R::Response, Error> {
+        let mut retries = Retries::new(name, self.timeout, self.notice);
+        loop {
+            if let Some(response) =
+                self.attempt(&mut retries, to, AnyRequest::new(|_| request.clone())).await?
+            {
+                let (version, response) = self.decode::<R>(name, response)?;
+                if first_error(&response, version).is_none_or(|error| retries.on_error(error).is_err()) {
+                    return Ok(response);
                 }
             }
         }
@@ -190,10 +214,10 @@ impl Client {
     ///
     /// # Errors
     /// The error of the last attempt.
-    pub async fn retry<T, E: CallError>(
+    pub async fn retry<T>(
         &self,
-        mut attempt: impl AsyncFnMut(Duration) -> Result<T, E>,
-    ) -> Result<T, E> {
+        mut attempt: impl AsyncFnMut(Duration) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let mut retries = Retries::new("the cluster", self.timeout, self.notice);
         loop {
             match attempt(retries.left()).await {
@@ -244,9 +268,7 @@ impl Client {
     ) -> Result<R::Response, Error> {
         Box::pin(self.retry(async |_| {
             let (_, response) = self.once_in_versions(version..=version, to, |_| request.clone()).await?;
-            let mut error = 0;
-            response.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
-            Error::check(error, None).map(|()| response)
+            first_error(&response, version).map_or(Ok(response), Err)
         }))
         .await
     }
@@ -303,7 +325,7 @@ impl Client {
             && !self.was_slow.swap(true, Ordering::Relaxed)
         {
             let (host, port) = peer.address();
-            notice(&waiting_message(name, left, Some(format!("{host}:{port} has not answered yet"))));
+            notice(&waiting_message(name, left, &format!("{host}:{port} has not answered yet")));
         }
     }
 
@@ -398,6 +420,12 @@ impl Client {
         };
         Ok(address.map(|(host, port)| self.connections.to(id, expected, &host, port)))
     }
+}
+
+fn first_error(response: &dyn ErrorCodes, version: i16) -> Option<Error> {
+    let mut error = 0;
+    response.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
+    Error::check(error, None).err()
 }
 
 /// Returns the versions of an API that this client sends. It avoids some of the newest versions because they

@@ -1,5 +1,7 @@
 //! Nodes of a cluster and their addresses.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use ottla_codec::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, UnregisterBrokerRequest,
@@ -11,6 +13,9 @@ use ottla_net::peer::Address;
 use ottla_types::{ErrorCode, METADATA_TOPIC, NodeId};
 
 use crate::{Client, Destination, Error, topic_name};
+
+/// Time after which a bootstrap server that accepts connections but does not answer is skipped.
+const NEXT_SERVER_AFTER: Duration = Duration::from_secs(3);
 
 /// A node that the cluster advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +83,8 @@ impl Client {
         let mut left = self.bootstrap.len();
         loop {
             left = left.saturating_sub(1);
-            match self.once("describeCluster", Destination::Any, self.request_timeout, request).await {
+            let timeout = if left > 0 { NEXT_SERVER_AFTER } else { self.timeout };
+            match self.once("describeCluster", Destination::Any, timeout, request).await {
                 Err(_) if left > 0 => {}
                 response => return self.cache_cluster(response?.1),
             }
@@ -97,22 +103,18 @@ impl Client {
     /// The cluster's error.
     pub fn quorum(&self) -> BoxFuture<'_, Result<Quorum, Error>> {
         Box::pin(async move {
-            let request = |_| {
-                let topic = TopicData::default().with_topic_name(topic_name(METADATA_TOPIC));
-                DescribeQuorumRequest::default()
-                    .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
-            };
-            self.call("describeMetadataQuorum", Destination::Controller, request, |_, mut response| {
-                Error::check(response.error_code, response.error_message.as_deref())?;
-                let missing =
-                    || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
-                let state =
-                    response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
-                Error::check(state.error_code, state.error_message.as_deref())?;
-                let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
-                Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: response.nodes })
-            })
-            .await
+            let topic = TopicData::default().with_topic_name(topic_name(METADATA_TOPIC));
+            let request = DescribeQuorumRequest::default()
+                .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])]);
+            let mut response = self.send("describeMetadataQuorum", Destination::Controller, request).await?;
+            Error::check(response.error_code, response.error_message.as_deref())?;
+            let missing =
+                || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
+            let state =
+                response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or_else(missing)?;
+            Error::check(state.error_code, state.error_message.as_deref())?;
+            let leader = state.current_voters.iter().find(|voter| voter.replica_id == state.leader_id);
+            Ok(Quorum { leader: leader.cloned().ok_or_else(missing)?, state, nodes: response.nodes })
         })
     }
 
@@ -121,11 +123,9 @@ impl Client {
     /// # Errors
     /// The broker is not registered, or another error of the cluster.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<(), Error> {
-        let request = |_| UnregisterBrokerRequest::default().with_broker_id(id.into());
-        self.call("unregisterBroker", Destination::Controller, request, |_, response| {
-            Error::check(response.error_code, response.error_message.as_deref())
-        })
-        .await
+        let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
+        let response = self.send("unregisterBroker", Destination::Controller, request).await?;
+        Error::check(response.error_code, response.error_message.as_deref())
     }
 
     fn describe_cluster(&self, version: i16, fenced: bool) -> DescribeClusterRequest {

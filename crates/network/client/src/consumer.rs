@@ -11,8 +11,7 @@ use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    CallError as _, Client, Error, FetchOptions, FetchedRecord, OffsetSpec, Position, fetch::FetchResult,
-    read_records,
+    Client, Error, FetchOptions, FetchedRecord, OffsetSpec, Position, fetch::FetchResult, read_records,
 };
 
 /// Wait before leaders are looked up again after an error.

@@ -14,53 +14,6 @@ const ALWAYS_RETRIED: &[ErrorCode] = &[
     ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
 ];
 
-/// Codes that Kafka's protocol marks as retriable.
-const TEMPORARY: &[ErrorCode] = &[
-    ErrorCode::CORRUPT_MESSAGE,
-    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode::LEADER_NOT_AVAILABLE,
-    ErrorCode::NOT_LEADER_OR_FOLLOWER,
-    ErrorCode::REQUEST_TIMED_OUT,
-    ErrorCode::REPLICA_NOT_AVAILABLE,
-    ErrorCode::NETWORK_EXCEPTION,
-    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode::COORDINATOR_NOT_AVAILABLE,
-    ErrorCode::NOT_COORDINATOR,
-    ErrorCode::NOT_ENOUGH_REPLICAS,
-    ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-    ErrorCode::NOT_CONTROLLER,
-    ErrorCode::CONCURRENT_TRANSACTIONS,
-    ErrorCode::KAFKA_STORAGE_ERROR,
-    ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-    ErrorCode::INVALID_FETCH_SESSION_EPOCH,
-    ErrorCode::LISTENER_NOT_FOUND,
-    ErrorCode::FENCED_LEADER_EPOCH,
-    ErrorCode::UNKNOWN_LEADER_EPOCH,
-    ErrorCode::OFFSET_NOT_AVAILABLE,
-    ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-    ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
-    ErrorCode::ELECTION_NOT_NEEDED,
-    ErrorCode::UNSTABLE_OFFSET_COMMIT,
-    ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-    ErrorCode::UNKNOWN_TOPIC_ID,
-    ErrorCode::INCONSISTENT_TOPIC_ID,
-    ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
-    ErrorCode::SHARE_SESSION_NOT_FOUND,
-    ErrorCode::INVALID_SHARE_SESSION_EPOCH,
-    ErrorCode::SHARE_SESSION_LIMIT_REACHED,
-];
-
-/// The error type of [`Client::call`](crate::Client::call), which the caller chooses.
-pub trait CallError: From<Error> {
-    /// True if the same request can succeed soon, so that the client sends it again.
-    fn is_retriable(&self) -> bool;
-
-    /// Returns a message that tells the user why the call is being retried. By default, there is none.
-    fn reason(&self) -> Option<String> {
-        None
-    }
-}
-
 /// Reason why a call has failed. An `address` is `host:port`, and a `call` is the name that the caller gave.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
@@ -184,6 +137,14 @@ impl Error {
         }
     }
 
+    /// True if the same request can succeed soon, so that the client sends it again.
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            Self::Code { retriable, .. } | Self::Failed { retriable, .. } => *retriable,
+            other => matches!(other, Self::UnknownNode { .. } | Self::Unreachable { .. }),
+        }
+    }
+
     /// Adds the reason to the error with which brokers refuse to delete the records of a compacted topic.
     #[must_use]
     pub fn of_record_deletion(self) -> Self {
@@ -200,22 +161,9 @@ impl Error {
     #[must_use]
     pub fn retriable_if_temporary(mut self) -> Self {
         if let Self::Code { code, retriable, .. } | Self::Failed { code, retriable, .. } = &mut self {
-            *retriable |= TEMPORARY.contains(code);
+            *retriable |= code.is_temporary();
         }
         self
-    }
-}
-
-impl CallError for Error {
-    fn is_retriable(&self) -> bool {
-        match self {
-            Self::Code { retriable, .. } | Self::Failed { retriable, .. } => *retriable,
-            other => matches!(other, Self::UnknownNode { .. } | Self::Unreachable { .. }),
-        }
-    }
-
-    fn reason(&self) -> Option<String> {
-        Some(self.to_string())
     }
 }
 

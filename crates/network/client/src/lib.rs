@@ -1,7 +1,7 @@
 //! A Kafka client that routes each request to the right node, negotiates API versions, and retries.
 //!
-//! [`Client::call`] sends any request. Requests that several callers need have their own methods on
-//! [`Client`], which fail with an [`Error`]. A caller with its own error type implements [`CallError`].
+//! [`Client::send`] and [`Client::call`] send any request. Requests that several callers need have their own
+//! methods on [`Client`], which fail with an [`Error`].
 //!
 //! [`Client::produce`] and [`Client::fetch`] make a single attempt against one leader. [`Producer`] and
 //! [`Consumer`] add state and retries (ADR 0037).
@@ -24,17 +24,11 @@ mod report;
 mod retries;
 mod skipped;
 
-pub use admin::{
-    AbortTransactionSpec, Acl, CommittedOffset, Config, ConfigChange, ConfigScope, Election, Group,
-    GroupListing, Member, OffsetSpec, OffsetTarget, Offsets, OpenTransaction, Partition, PartitionResults,
-    Reassignment, ReassignmentCheck, Resource, SCRAM_MECHANISMS, ShareGroup, SharePartitionProgress,
-    StreamsGroup, TargetOffset, Topic, TransactionFilter, assigned, by_topic, is_overdue, new_topic,
-    scram_credential, text, topic_name, transaction_partitions,
-};
+pub use admin::*;
 pub use client::{AddressBook, Client, ClientOptions, Destination};
 pub use cluster::{Cluster, Node, Quorum};
 pub use consumer::{Consumer, LeaderFetchResult};
-pub use error::{Action, CallError, Error};
+pub use error::{Action, Error};
 pub use fetch::{FetchOptions, FetchedRecord, Position, ScanItem, read_records, scan_records};
 pub use ottla_net::peer::{Address, PeerOptions};
 pub use partitioner::partition_of;

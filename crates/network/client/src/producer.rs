@@ -12,7 +12,7 @@ use ottla_net::peer::AnyRequest;
 use ottla_records::{BatchBuilder, Producer as Identity};
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
-use crate::{CallError as _, Client, Destination, Error, client::TOPIC_ID_VERSION, topic_name};
+use crate::{Client, Destination, Error, client::TOPIC_ID_VERSION, topic_name};
 
 /// Timeout of a request for the leader, after which another broker is asked.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -142,13 +142,10 @@ impl<'a> Producer<'a> {
     }
 
     async fn new_identity(&self) -> Result<Identity, Error> {
-        let request = |_| {
-            InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX)
-        };
-        let identity = self.client.call("initProducerId", Destination::Any, request, |_, answer| {
-            Error::check(answer.error_code, None)?;
-            Ok(Identity { id: answer.producer_id.0, epoch: answer.producer_epoch, base_sequence: 0 })
-        });
-        identity.await
+        let request = InitProducerIdRequest::default().with_transactional_id(None);
+        let request = request.with_transaction_timeout_ms(i32::MAX);
+        let answer = self.client.send("initProducerId", Destination::Any, request).await?;
+        Error::check(answer.error_code, None)?;
+        Ok(Identity { id: answer.producer_id.0, epoch: answer.producer_epoch, base_sequence: 0 })
     }
 }

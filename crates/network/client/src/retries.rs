@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_types::Backoff;
 use tokio::time::{Instant, sleep};
 
-use crate::CallError;
+use crate::Error;
 
 /// Wait before a request is sent again.
 const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
@@ -47,21 +47,21 @@ impl<'a> Retries<'a> {
     ///
     /// # Errors
     /// The given error, if it is not retriable or no time is left.
-    pub(crate) fn on_error<E: CallError>(&mut self, error: E) -> Result<(), E> {
+    pub(crate) fn on_error(&mut self, error: Error) -> Result<(), Error> {
         self.pause = self.backoff.next_wait();
         let left = self.left();
         if !error.is_retriable() || self.pause >= left {
             return Err(error);
         }
         if let Some(notice) = self.notice.take_if(|_| self.start.elapsed() >= NOTICE_AFTER) {
-            notice(&waiting_message(self.name, left, error.reason()));
+            notice(&waiting_message(self.name, left, &error.to_string()));
         }
         Ok(())
     }
 }
 
 /// Formats the message about a call that is still waiting, and times out after `left`.
-pub(crate) fn waiting_message(name: &str, left: Duration, reason: Option<String>) -> String {
-    let reason = reason.map(|reason| format!(": {}", reason.trim_end_matches('.'))).unwrap_or_default();
-    format!("Waiting up to {} s more for {name}{reason}.", left.as_millis().div_ceil(1000))
+pub(crate) fn waiting_message(name: &str, left: Duration, reason: &str) -> String {
+    let seconds = left.as_millis().div_ceil(1000);
+    format!("Waiting up to {seconds} s more for {name}: {}.", reason.trim_end_matches('.'))
 }

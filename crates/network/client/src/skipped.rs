@@ -7,7 +7,6 @@
 
 use std::ops::Range;
 
-use bytes::Buf as _;
 use ottla_records::{BatchHeader, NO_TIMESTAMP};
 
 use crate::ScanItem;
@@ -71,15 +70,7 @@ fn first_header(head: &[u8]) -> Option<BatchHeader> {
 
 /// Reads the length of a compact string or array.
 fn length(rest: &mut &[u8]) -> Option<usize> {
-    let mut value = 0;
-    for shift in (0..35).step_by(7) {
-        let byte = rest.try_get_u8().ok()?;
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value.saturating_sub(1));
-        }
-    }
-    None
+    Some((ottla_codec::get_varint(rest)? as usize).saturating_sub(1))
 }
 
 #[cfg(test)]

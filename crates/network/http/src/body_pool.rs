@@ -77,8 +77,11 @@ pub enum UploadError {
 struct Transfer<T> {
     content: T,
     reservation: Reservation,
+    /// The start of the transfer, postponed by the time for which the client has waited for the node.
     started: Instant,
     last_progress: Instant,
+    /// True while the client waits for the next chunk, which is not its fault.
+    awaits_node: bool,
 }
 
 /// Holds a transfer until it is aborted.
@@ -92,7 +95,8 @@ trait Abortable: Send + Sync {
 impl<T: Send> Abortable for TransferSlot<T> {
     fn abort_if_slow(&self) -> bool {
         let is_slow = |it: &mut Transfer<T>| {
-            it.last_progress.elapsed() >= MAX_STALL || it.started.elapsed() >= MAX_TRANSFER
+            !it.awaits_node
+                && (it.last_progress.elapsed() >= MAX_STALL || it.started.elapsed() >= MAX_TRANSFER)
         };
         self.lock().take_if(is_slow).is_some()
     }
@@ -153,8 +157,9 @@ impl BodyPool {
 
     fn begin<T: Send + 'static>(&self, content: T, reservation: Reservation) -> Arc<TransferSlot<T>> {
         let now = Instant::now();
-        let slot =
-            Arc::new(Mutex::new(Some(Transfer { content, reservation, started: now, last_progress: now })));
+        let transfer =
+            Transfer { content, reservation, started: now, last_progress: now, awaits_node: false };
+        let slot = Arc::new(Mutex::new(Some(transfer)));
         let abortable: Arc<dyn Abortable> = slot.clone();
         let mut transfers = self.transfers.lock();
         transfers.retain(|it| it.strong_count() > 0);
@@ -178,8 +183,13 @@ impl BodyPool {
         let slot = self.begin(chunks, reservation);
         Body::from_stream(stream::poll_fn(move |context| match &mut *slot.lock() {
             Some(transfer) => {
+                if transfer.awaits_node {
+                    transfer.started += transfer.last_progress.elapsed();
+                }
                 transfer.last_progress = Instant::now();
-                transfer.content.poll_next_unpin(context).map(|chunk| chunk.map(Ok))
+                let chunk = transfer.content.poll_next_unpin(context);
+                transfer.awaits_node = chunk.is_pending();
+                chunk.map(|chunk| chunk.map(Ok))
             }
             None => Poll::Ready(Some(Err(io::Error::other("the client reads too slowly")))),
         }))

@@ -161,6 +161,8 @@ struct ActiveConnection<'a> {
     /// True if the next request must wait until all of `pending_responses` are sent. Meaningless while
     /// `pending_responses` is empty.
     next_must_wait: bool,
+    /// True if the last request has [`NextRequest::WhenDone`]. Meaningless while `pending_responses` is empty.
+    outlives_client: bool,
     /// True if the last request has reserved all the memory that it needs while it waits, so that the next
     /// one may exceed the limit on requests in flight.
     next_may_exceed_limit: bool,
@@ -199,6 +201,7 @@ impl<'a> ActiveConnection<'a> {
             arrived: VecDeque::new(),
             pending_responses: FuturesOrdered::new(),
             next_must_wait: false,
+            outlives_client: false,
             next_may_exceed_limit: false,
             queued: None,
             awaited_since: now,
@@ -406,7 +409,8 @@ impl<'a> ActiveConnection<'a> {
                 return None;
             }
             CallOutcome::Later { answer: response, retained_bytes, next } => {
-                self.next_must_wait = next == NextRequest::WhenAnswered;
+                self.outlives_client = next == NextRequest::WhenDone;
+                self.next_must_wait = self.outlives_client || next == NextRequest::WhenAnswered;
                 let spare = retained_bytes
                     .map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
                 drop(permit.split(spare));
@@ -504,7 +508,9 @@ impl<'a> ActiveConnection<'a> {
             }
             () = wait_until(self.timer.as_mut(), check), if unfinished || !may_read || several => false,
             drains = interruption(draining), if !self.closing => {
-                if !drains {
+                if !drains || self.shared.limits.drain.is_zero() {
+                    // franz-go does not retry after an orderly close that precedes its first response.
+                    self.transport.reset();
                     return Err(CloseReason::Refused);
                 }
                 self.closing = true;
@@ -513,10 +519,11 @@ impl<'a> ActiveConnection<'a> {
             }
             else => return Err(CloseReason::Drained),
         };
-        if !may_read && self.transport.is_peer_closed() {
+        let now = Instant::now();
+        let outlives_client = self.outlives_client && !self.pending_responses.is_empty() && now < expiry;
+        if !may_read && !outlives_client && self.transport.is_peer_closed() {
             return Err(CloseReason::Peer);
         }
-        let now = Instant::now();
         self.slice.extend(now - since);
         // Close the connection if finished responses have waited too long behind an unfinished one, while
         // their budget is exhausted.

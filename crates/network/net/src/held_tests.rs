@@ -118,6 +118,20 @@ async fn closes_a_held_connection_when_the_client_disconnects() {
     assert_eq!(world.service.calls.load(Ordering::SeqCst), 2, "served a request of a disconnected client");
 }
 
+#[tokio::test]
+async fn serves_later_requests_when_a_client_that_expects_no_response_disconnects() {
+    let world = world(Limits::default(), ConnectionLimits::default()).await;
+    let mut client = TcpStream::connect(world.addr).await.expect("connected");
+    client.write_all(&together(&[b"d", b"s"])).await.expect("sent");
+    calls(&world, 1).await;
+    // This request stays in the socket buffer.
+    send(&mut client, b"s").await;
+    drop(client);
+    tokio::time::sleep(crate::connection::DISCONNECT_CHECK_INTERVAL + Duration::from_millis(300)).await;
+    world.service.go.add_permits(1);
+    timeout(HANGS, calls(&world, 3)).await.expect("all requests are served");
+}
+
 /// Sends 1000 waiting requests in one write, and checks how many are served before the first response.
 async fn assert_in_flight(limits: Limits, body: &[u8], expected: std::ops::RangeInclusive<usize>) {
     let world = world(limits, ConnectionLimits::default()).await;

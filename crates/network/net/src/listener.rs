@@ -105,13 +105,13 @@ impl BoundListener {
     }
 }
 
-/// Binds a listener. An empty host means all interfaces, IPv6 and IPv4.
+/// Binds a listener. An empty host means all interfaces, IPv6 and IPv4. As in Java, so does `0.0.0.0`.
 ///
 /// # Errors
 /// [`ListenError`] if the host cannot be resolved or the address cannot be bound.
 pub async fn bind(listener: &Listener, limits: &Limits) -> Result<BoundListener, ListenError> {
     let name = listener.name.clone();
-    let addrs: Vec<SocketAddr> = if listener.host.is_empty() {
+    let addrs: Vec<SocketAddr> = if matches!(listener.host.as_str(), "" | "0.0.0.0") {
         vec![([0u16; 8], listener.port).into(), ([0, 0, 0, 0], listener.port).into()]
     } else {
         let found = tokio::net::lookup_host((listener.host.as_str(), listener.port)).await;
@@ -198,8 +198,10 @@ pub(crate) async fn accept(bound: BoundListener, shared: Arc<ListenerState>, adm
             () = drain_begins(&mut draining) => return,
         };
         match accepted {
-            Ok((stream, peer)) => {
+            Ok((stream, mut peer)) => {
+                // A socket for both families reports an IPv4 client as `::ffff:a.b.c.d`.
                 let ip = peer.ip().to_canonical();
+                peer.set_ip(ip);
                 let delay = admission.rate_limiter.charge_listener(admission.now(), &bound.name);
                 if !delay.is_zero() {
                     tokio::select! {

@@ -109,7 +109,7 @@ impl Server {
         }
     }
 
-    /// Closes the connections that have a request waiting for its response. The listeners stay open.
+    /// Resets the connections that have a request waiting for its response. The listeners stay open.
     pub fn end_waiting_requests(&self) {
         for listener in self.open.lock().iter().flat_map(HashMap::values) {
             // A notification that leaves the value false cancels the waiting requests.

@@ -38,6 +38,9 @@ pub enum NextRequest {
     /// After the response has been sent, so that the next request sees all effects of this one. Until then,
     /// later requests stay in the socket buffer, except for what a single read may already have taken.
     WhenAnswered,
+    /// The same as `WhenAnswered`, for a request whose client expects no response and may thus disconnect at
+    /// once. Its later requests are still served, unless this one outlasts [`Limits::idle`].
+    WhenDone,
 }
 
 /// Result of a request.
@@ -116,44 +119,38 @@ pub trait FrameService: Send + Sync + 'static {
 
     /// True once the client has authenticated. Until then, [`Limits::auth_timeout`] limits the lifetime of
     /// the connection.
-    fn is_authenticated(&self, session: &Self::Session) -> bool {
-        let _ = session;
+    fn is_authenticated(&self, _session: &Self::Session) -> bool {
         true
     }
 
     /// Returns the maximum size of the session's next frame in bytes. A longer frame closes the connection.
     /// `None` if only [`Limits::request_max_bytes`] applies.
-    fn frame_max_bytes(&self, session: &Self::Session) -> Option<usize> {
-        let _ = session;
+    fn frame_max_bytes(&self, _session: &Self::Session) -> Option<usize> {
         None
     }
 
     /// Returns how long to delay the session's next frame, because the client has exceeded a quota. During
     /// the delay, earlier responses are still sent, and new frames stay in the socket buffer, except for what
     /// a single read may already have taken.
-    fn pause(&self, session: &Self::Session) -> Option<Duration> {
-        let _ = session;
+    fn pause(&self, _session: &Self::Session) -> Option<Duration> {
         None
     }
 
     /// Returns the meter that is charged for the time spent on socket writes between the session's latest
     /// call and its next one. `None` turns metering off, unless earlier responses are still unsent, in which
     /// case the previous meter stays in effect.
-    fn send_meter(&self, session: &Self::Session) -> Option<Arc<dyn SendMeter>> {
-        let _ = session;
+    fn send_meter(&self, _session: &Self::Session) -> Option<Arc<dyn SendMeter>> {
         None
     }
 
     /// True if the session's connection is currently exempt from the idle timeout.
-    fn stays_open(&self, session: &Self::Session) -> bool {
-        let _ = session;
+    fn stays_open(&self, _session: &Self::Session) -> bool {
         false
     }
 
     /// True if a waiting request must be canceled as soon as the client closes the connection. Otherwise it
     /// can take two seconds to notice the close while no further request is being read.
-    fn cancels_on_disconnect(&self, session: &Self::Session) -> bool {
-        let _ = session;
+    fn cancels_on_disconnect(&self, _session: &Self::Session) -> bool {
         false
     }
 
@@ -190,7 +187,8 @@ pub struct Limits {
     /// Maximum time for a client to authenticate. After that, its connection is closed even if it is still
     /// sending bytes.
     pub auth_timeout: Duration,
-    /// How long in-flight requests may take to finish during shutdown.
+    /// How long in-flight requests may take to finish during shutdown. With zero, a request that waits gets
+    /// no response.
     pub drain: Duration,
     /// `socket.send.buffer.bytes`; `None` lets the kernel decide.
     pub send_buffer: Option<usize>,

@@ -42,6 +42,7 @@ pub(crate) const LARGE: usize = 24 << 20;
 /// - `c` closes the connection.
 /// - `f` sends a file.
 /// - `h` waits for a later `g`, and then counts a change. The next request is served after the response.
+/// - `d` is the same without a response, and outlives its client.
 /// - `q` is answered with `q` and the number of changes.
 /// - `B` blocks the thread of the connection's next request until a later `g`.
 /// - `p` delays the next request by as many milliseconds as the rest of the frame says.
@@ -135,19 +136,16 @@ impl FrameService for Echo {
                     if frame[0] == b'm' { NextRequest::WhileMemoryIsFree } else { NextRequest::AtOnce };
                 CallOutcome::Later { answer: answer.boxed(), retained_bytes: holds, next }
             }
-            Some(b'h') => {
+            Some(&kind @ (b'h' | b'd')) => {
                 let go = self.go.clone();
                 let changes = self.changes.clone();
                 let answer = async move {
                     go.acquire().await.expect("never closed").forget();
                     changes.fetch_add(1, Ordering::SeqCst);
-                    Some(reply)
+                    Some(if kind == b'h' { reply } else { Frame::default() })
                 };
-                CallOutcome::Later {
-                    answer: answer.boxed(),
-                    retained_bytes: Some(0),
-                    next: NextRequest::WhenAnswered,
-                }
+                let next = if kind == b'h' { NextRequest::WhenAnswered } else { NextRequest::WhenDone };
+                CallOutcome::Later { answer: answer.boxed(), retained_bytes: Some(0), next }
             }
             Some(b'q') => CallOutcome::Now(framed(&[b'q', self.changes.load(Ordering::SeqCst)])),
             Some(b'g') => {
@@ -476,6 +474,35 @@ async fn answers_requests_in_flight_during_shutdown() {
     assert!(closed(&mut busy).await);
     stopping.await.expect("it ends");
     assert!(TcpStream::connect(world.addr).await.is_err(), "still accepts connections");
+}
+
+/// Returns a connection whose first request waits for its response.
+async fn waiting_client(world: &World) -> TcpStream {
+    let mut client = TcpStream::connect(world.addr).await.expect("connected");
+    send(&mut client, b"w").await;
+    while world.service.calls.load(Ordering::SeqCst) < 1 {
+        tokio::task::yield_now().await;
+    }
+    client
+}
+
+#[tokio::test]
+async fn resets_a_connection_when_its_waiting_request_is_ended() {
+    let world = world(Limits::default(), ConnectionLimits::default()).await;
+    let mut client = waiting_client(&world).await;
+    world.server.end_waiting_requests();
+    let error = client.read_u8().await.expect_err("there is no response");
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn answers_no_waiting_request_during_shutdown_when_it_does_not_drain() {
+    let world =
+        world(Limits { drain: Duration::ZERO, ..Limits::default() }, ConnectionLimits::default()).await;
+    let mut client = waiting_client(&world).await;
+    world.stop().await.expect("it ends");
+    let closing = tokio::time::timeout(Duration::from_secs(30), client.read_u8()).await;
+    closing.expect("the request no longer waits").expect_err("there is no response");
 }
 
 #[tokio::test]

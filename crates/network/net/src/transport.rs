@@ -80,7 +80,7 @@ impl Transport {
 
     /// Aborts the connection with a TCP reset. If `SO_LINGER` cannot be set, the connection is closed
     /// gracefully.
-    pub(crate) fn reset(self) {
+    pub(crate) fn reset(&self) {
         let _ = rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
     }
 

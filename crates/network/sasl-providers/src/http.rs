@@ -1,13 +1,13 @@
 //! The HTTP client for identity providers. Requests are rare, so each one opens its own connection.
 //!
-//! The console uses the same client to query an external schema registry.
+//! The same client queries an external schema registry for the console, and Kubernetes for Secrets.
 
 use std::error::Error;
 
 use ottla_config::{HttpTimeouts, HttpUrl, Location, TlsConfig};
 use ottla_net::read_file;
 use ottla_tls::Settings;
-use reqwest::{Client, header, redirect::Policy};
+use reqwest::{Client, RequestBuilder, header, redirect::Policy};
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 
 /// Maximum size of a response in bytes. A longer one is refused.
@@ -43,6 +43,18 @@ pub(crate) async fn request(
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
+    send(request).await
+}
+
+/// Sends a GET request with a bearer token to an `https` URL, and returns the response body.
+///
+/// # Errors
+/// The server is unreachable or untrusted, or responds with an error status.
+pub async fn get_with_token(url: &str, tls: TlsConfig, token: &str) -> Result<Vec<u8>, String> {
+    send(client(Some(tls), HttpTimeouts::default()).await?.get(url).bearer_auth(token)).await
+}
+
+async fn send(request: RequestBuilder) -> Result<Vec<u8>, String> {
     let mut response = request.header(header::ACCEPT, "application/json").send().await.map_err(describe)?;
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(describe)? {

@@ -31,8 +31,14 @@ use crate::{
     ClusterSnapshot, Finding,
     Severity::{Critical, Good, Note, Unknown, Warning},
     SuggestedAction, cluster,
-    text::{count, duration, number},
+    text::{count, duration, list, number},
 };
+
+/// The kind of the finding that a report lacks the partitions of a group.
+pub(crate) const UNREPORTED: &str = "groups unknown";
+/// The remedy of that finding.
+const DESCRIBE_ALONE: &str =
+    "A coordinator is slow, or has too many offsets for one report. Look at a single group instead.";
 
 /// The diagnosis of one group.
 #[derive(Clone, Debug)]
@@ -97,18 +103,10 @@ impl<'a> GroupIndex<'a> {
         let listed: BTreeMap<_, _> = listed.map(|group| (group.id.as_str(), group)).collect_tree();
         let mut groups =
             Self { snapshot, listed, share_partitions: HashMap::new(), dead_letter_writers: HashMap::new() };
-        let loaded = snapshot
-            .reports
-            .values()
-            .flat_map(|it| &it.queues)
-            .map(|share_partition| (share_partition, false));
+        let stored = snapshot.stored_share_partitions.iter().map(|it| (it, true));
+        let loaded = snapshot.reports.values().flat_map(|it| &it.queues).map(|it| (it, false));
         // The leaders' reports are inserted last, so that they replace the stored state.
-        for (share_partition, is_stored) in snapshot
-            .stored_share_partitions
-            .iter()
-            .map(|share_partition| (share_partition, true))
-            .chain(loaded)
-        {
+        for (share_partition, is_stored) in stored.chain(loaded) {
             groups.share_partitions.insert(
                 (&share_partition.group, &share_partition.topic, share_partition.partition),
                 (share_partition, is_stored),
@@ -134,15 +132,10 @@ impl<'a> GroupIndex<'a> {
             let logs = self.snapshot.logs.get(topic);
             let is_topic_read = group_positions.iter().any(|group_position| group_position.is_assigned);
             for mut group_position in group_positions.iter().copied() {
-                let entry =
-                    self.share_partitions.get(&(group.id.as_str(), topic.as_str(), group_position.partition));
-                let (share_partition, is_stored) = entry
-                    .map_or((None, false), |(share_partition, is_stored)| {
-                        (Some(*share_partition), *is_stored)
-                    });
-                if let Some(share_partition) =
-                    share_partition.filter(|share_partition| share_partition.load_error.is_none())
-                {
+                let key = (group.id.as_str(), topic.as_str(), group_position.partition);
+                let (share_partition, is_stored) = self.share_partitions.get(&key).copied().unzip();
+                let is_stored = is_stored == Some(true);
+                if let Some(share_partition) = share_partition.filter(|it| it.load_error.is_none()) {
                     // A share group has no committed offsets, so the start offset takes their place.
                     group_position.offset = share_partition.start;
                     group_position.motion = share_partition.motion;
@@ -199,13 +192,8 @@ impl<'a> GroupIndex<'a> {
     /// ranked by whether their waiting record is not new, then by whether their offset has stalled, then by
     /// age, and then by lag.
     fn of_partitions(&self, group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
-        let weight = |position: &Position<'_>| {
-            (
-                !position.has_new_record(),
-                position.group_position.motion == OffsetMovement::Still,
-                position.age().ms,
-                position.lag(),
-            )
+        let weight = |it: &Position<'_>| {
+            (!it.has_new_record(), it.group_position.motion == OffsetMovement::Still, it.age().ms, it.lag())
         };
         let mut causes = BTreeMap::new();
         for position in positions {
@@ -253,14 +241,11 @@ impl<'a> GroupIndex<'a> {
     /// Returns a finding if a share group has dead letters that were neither resent nor discarded, or if
     /// their number is unknown.
     fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
-        if positions
-            .iter()
-            .any(|it| it.share_partition.is_some_and(|share_partition| share_partition.hides_dead_letters))
-        {
+        let share_partitions = || positions.iter().filter_map(|position| position.share_partition);
+        if share_partitions().any(|it| it.hides_dead_letters) {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));
         }
-        let topic =
-            positions.iter().find_map(|position| position.share_partition?.dead_letter_topic.as_deref())?;
+        let topic = share_partitions().find_map(|it| it.dead_letter_topic.as_deref())?;
         let Some(&waiting) = self.snapshot.dead_letters.get(&group.id) else {
             let evidence = format!("The dead letters in {topic} could not be counted.");
             let remedy = format!(
@@ -273,24 +258,20 @@ impl<'a> GroupIndex<'a> {
         let (severity, evidence) = if self.is_shared(topic) {
             // A leader counts only the dead letters that it has written since its election. A positive count
             // therefore proves that the group has written some, but 0 proves nothing.
-            let has_own = positions
-                .iter()
-                .any(|it| it.share_partition.is_some_and(|share_partition| share_partition.dead_letters > 0));
+            let has_own = share_partitions().any(|it| it.dead_letters > 0);
             let evidence = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
             (if has_own { Warning } else { Unknown }, evidence)
         } else {
             (Warning, format!("The queue has {letters} in {topic}."))
         };
-        let finding = Finding::new(severity, "dead letters", evidence)
-            .remedy(match severity {
-                Unknown => {
-                    "They may all belong to other queues. Sending them again skips those. Give each queue \
-                     its own topic."
-                }
-                _ => "Fix their cause. Then send them again, or discard them.",
-            })
-            .action(SuggestedAction::Resend(group.id.clone()));
-        (waiting > 0).then_some(finding)
+        let remedy = match severity {
+            Unknown => {
+                "They may all belong to other queues. Sending them again skips those. Give each queue its own topic."
+            }
+            _ => "Fix their cause. Then send them again, or discard them.",
+        };
+        let finding = Finding::new(severity, "dead letters", evidence).remedy(remedy);
+        (waiting > 0).then(|| finding.action(SuggestedAction::Resend(group.id.clone())))
     }
 }
 
@@ -313,26 +294,38 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
             Finding::new(Warning, "no partitions", "The group has members, but none has a partition.")
                 .remedy("Check that their topics exist, and that they may describe them.")
         }),
-        state => Some(
-            Finding::new(
-                if is_in_time { Note } else { Warning },
-                "rebalancing",
-                format!("The group is rebalancing: its state is {state}."),
-            )
-            .remedy("If this persists, look for members that restart, or poll too rarely."),
-        ),
+        state => {
+            let evidence = format!("The group is rebalancing: its state is {state}.");
+            let finding = Finding::new(if is_in_time { Note } else { Warning }, "rebalancing", evidence);
+            Some(finding.remedy("If this persists, look for members that restart, or poll too rarely."))
+        }
     };
     let commits = (group.cannot_commit && group.members > 0).then(|| {
         let evidence = "The group's partition of __consumer_offsets is below min.insync.replicas.";
         Finding::new(Critical, "cannot commit", evidence)
             .remedy(&format!("Commits and joins fail. {}", crate::cluster::CHECK_REPLICAS))
     });
-    let assignment = group.lacks_assignment.then(|| {
-        Finding::new(Unknown, "groups unknown", "The coordinator has not reported the group's partitions.")
-            .remedy("It is slow, or has too many offsets for one report. Open the group's own page.")
+    // Unused groups are the first that a full report leaves out, and their partitions would add little.
+    let assignment = group.lacks_assignment.then(|| match group.members == 0 && !group.is_share_group() {
+        true => {
+            Finding::new(if group.grows { Warning } else { Note }, "no members", "The group has no members.")
+                .remedy(messages::START_CONSUMERS)
+        }
+        false => {
+            Finding::new(Unknown, UNREPORTED, "The coordinator has not reported the group's partitions.")
+                .remedy(DESCRIBE_ALONE)
+        }
     });
     let hidden = group.hides_topics.then(|| cluster::hidden("some topics of the group", "these topics"));
     [commits, state, assignment, hidden].into_iter().flatten().collect()
+}
+
+/// Returns one finding for all groups whose partitions were not reported, because there can be thousands.
+pub(crate) fn unreported(groups: &[GroupDiagnosis]) -> Option<Finding> {
+    let ids = Vec::from_iter(groups.iter().filter(|it| it.verdict().kind == UNREPORTED).map(|it| &it.id));
+    let evidence =
+        format!("The partitions of {} were not reported: {}.", count(ids.len(), "group"), list(&ids));
+    (!ids.is_empty()).then(|| Finding::new(Unknown, UNREPORTED, evidence).remedy(DESCRIBE_ALONE))
 }
 
 /// Finds a lag that keeps growing.

@@ -58,7 +58,7 @@ impl Diagnosis {
         Self { cluster, groups: Vec::new() }
     }
 
-    /// Diagnoses only the groups. The findings on the cluster say whether groups may be missing.
+    /// Diagnoses only the groups. The findings on the cluster say whether groups are missing or incomplete.
     #[must_use]
     pub fn of_groups(snapshot: &ClusterSnapshot) -> Self {
         let all = GroupIndex::of(snapshot);
@@ -73,12 +73,14 @@ impl Diagnosis {
                 Reverse(it.lag),
             )
         });
-        Self { cluster: cluster::missing_groups(snapshot), groups }
+        let mut cluster = cluster::missing_groups(snapshot);
+        cluster.extend(group::unreported(&groups));
+        Self { cluster, groups }
     }
 
-    /// Returns the groups whose verdict is a problem.
+    /// Returns the groups whose verdict is a problem that no finding on the cluster covers.
     pub fn troubled(&self) -> impl Iterator<Item = &GroupDiagnosis> {
-        self.groups.iter().filter(|group| group.verdict().is_problem())
+        self.groups.iter().filter(|it| it.verdict().is_problem() && it.verdict().kind != group::UNREPORTED)
     }
 
     /// True if nothing is wrong, and nothing is unknown.

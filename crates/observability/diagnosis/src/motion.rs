@@ -87,12 +87,8 @@ impl OffsetTracker {
             return;
         }
         let now = now.as_secs() as u32;
-        let tracked = self.0.entry(key).or_insert(TrackedOffset {
-            offset,
-            moved: None,
-            waits_since: now,
-            sampled: now,
-        });
+        let first = TrackedOffset { offset, moved: None, waits_since: now, sampled: now };
+        let tracked = self.0.entry(key).or_insert(first);
         if tracked.offset != offset {
             tracked.moved = Some(now);
         }

@@ -12,7 +12,10 @@
 use std::collections::{BTreeMap, HashSet};
 
 use ottla_balancer_core::RackLoss;
-use ottla_report::{MAX_LEADERLESS_REPLICAS, PartitionCondition};
+use ottla_report::{
+    MAX_LEADERLESS_REPLICAS,
+    PartitionCondition::{self, BelowMinimum, InOneRack, Moving, NeedsRack, Offline, OutOfSync},
+};
 use ottla_types::{FirstFew, UNCLEAN_ELECTION_COMMAND, is_protected_topic};
 
 use crate::{
@@ -46,18 +49,18 @@ impl Placement<'_> {
         minimum: &dyn Fn() -> usize,
     ) -> impl Iterator<Item = PartitionCondition> + use<> {
         let service = match self.in_sync {
-            _ if !self.has_leader => Some(PartitionCondition::Offline),
+            _ if !self.has_leader => Some(Offline),
             in_sync if in_sync >= self.replicas => None,
-            in_sync if in_sync < minimum() => Some(PartitionCondition::BelowMinimum),
-            _ => Some(PartitionCondition::OutOfSync),
+            in_sync if in_sync < minimum() => Some(BelowMinimum),
+            _ => Some(OutOfSync),
         };
         // A single replica is not meant to survive any loss.
         let racks = match (self.racks.len() > 1).then(|| RackLoss::from_racks(self.racks, minimum())) {
-            Some(RackLoss::Offline) => Some(PartitionCondition::InOneRack),
-            Some(RackLoss::BelowMinimum) => Some(PartitionCondition::NeedsRack),
+            Some(RackLoss::Offline) => Some(InOneRack),
+            Some(RackLoss::BelowMinimum) => Some(NeedsRack),
             Some(RackLoss::Survives) | None => None,
         };
-        [service, racks, self.is_moving.then_some(PartitionCondition::Moving)].into_iter().flatten()
+        [service, racks, self.is_moving.then_some(Moving)].into_iter().flatten()
     }
 }
 
@@ -68,22 +71,13 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         let unknown = Finding::new(Unknown, "partitions unknown", "No broker describes the partitions.");
         return vec![unknown.remedy("Check the load and the logs of the brokers.")];
     };
-    let offline = all_with(snapshot, PartitionCondition::Offline, Critical, "offline", "without a leader");
-    let blocked = all_with(
-        snapshot,
-        PartitionCondition::BelowMinimum,
-        Critical,
-        "below minimum",
-        "below min.insync.replicas",
-    );
-    let behind = all_with(
-        snapshot,
-        PartitionCondition::OutOfSync,
-        Warning,
-        "out of sync",
-        "with a replica out of sync",
-    );
-    let moving = all_with(snapshot, PartitionCondition::Moving, Note, "moving", "moving to other brokers");
+    let [offline, blocked, behind, moving] = [
+        (Offline, Critical, "offline", "without a leader"),
+        (BelowMinimum, Critical, "below minimum", "below min.insync.replicas"),
+        (OutOfSync, Warning, "out of sync", "with a replica out of sync"),
+        (Moving, Note, "moving", "moving to other brokers"),
+    ]
+    .map(|(condition, severity, kind, state)| all_with(snapshot, condition, severity, kind, state));
     let throttle = (layout.has_throttle && moving.is_none()).then(|| {
         Finding::new(Note, "throttle left", "No reassignment runs, but a throttle of the balancer is set.")
             .remedy("If it stays, balance the cluster. That removes it.")
@@ -112,15 +106,12 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
 fn leaderless(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
     for (broker, report) in &snapshot.reports {
-        report
-            .leaderless
-            .iter()
-            .for_each(|replica| by_partition.entry(replica.rank()).or_default().push((broker, replica)));
+        for replica in &report.leaderless {
+            by_partition.entry(replica.rank()).or_default().push((broker, replica));
+        }
     }
     by_partition.into_iter().take(MAX_LEADERLESS_REPLICAS).map(|((_, topic, index), replicas)| {
-        let logs = Vec::from_iter(
-            replicas.iter().map(|(broker, it)| format!("the log of broker {broker} {}", it.log)),
-        );
+        let logs = replicas.iter().map(|(broker, it)| format!("the log of broker {broker} {}", it.log));
         let absent = replicas[0].1.absent.iter().map(|broker| format!("broker {broker} is absent"));
         format!(" In {topic}-{index}, {}.", Vec::from_iter(absent.chain(logs)).join("; "))
     })
@@ -129,17 +120,11 @@ fn leaderless(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
 /// Finds the placements that would not survive the loss of a rack.
 pub(crate) fn racks(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let racks: HashSet<_> = snapshot.brokers.iter().map(|broker| &broker.rack).collect();
-    let lost = all_with(
-        snapshot,
-        PartitionCondition::InOneRack,
-        Warning,
-        "one rack",
-        "would go offline if one rack fails",
-    );
+    let lost = all_with(snapshot, InOneRack, Warning, "one rack", "would go offline if one rack fails");
     // With only two racks, no placement of three replicas does better, so this is only a note.
     let severity = if racks.len() > 2 { Warning } else { Note };
     let state = "would fall below min.insync.replicas if one rack fails";
-    let weak = all_with(snapshot, PartitionCondition::NeedsRack, severity, "needs a rack", state);
+    let weak = all_with(snapshot, NeedsRack, severity, "needs a rack", state);
     let without = snapshot.brokers.iter().filter(|broker| broker.rack.is_none() && !broker.is_fenced);
     let without = Vec::from_iter(without.map(|broker| broker.id.to_string())).join(", ");
     let findings = [

@@ -69,6 +69,21 @@ fn is_not_healthy_when_any_part_is_unknown() {
 }
 
 #[test]
+fn has_at_most_one_problem_when_the_report_is_full() {
+    let mut snapshot = snapshot(NextRecord::Nothing, OffsetMovement::Moves);
+    let omitted = |members, state: &str| {
+        let group = GroupLag { members, state: state.into(), lacks_assignment: true, ..GroupLag::default() };
+        (0..1000).map(move |number| GroupLag { id: format!("{members}-{number}"), ..group.clone() })
+    };
+    report(&mut snapshot).groups.extend(omitted(0, "Empty"));
+    assert!(Diagnosis::of(&snapshot).is_healthy());
+    report(&mut snapshot).groups.extend(omitted(1, "Stable"));
+    let diagnosis = Diagnosis::of(&snapshot);
+    assert_eq!((diagnosis.cluster.len(), diagnosis.troubled().count()), (1, 0));
+    assert!(diagnosis.cluster[0].evidence.contains("1,000 groups") && !diagnosis.is_healthy());
+}
+
+#[test]
 fn weighs_age_and_motion_when_a_record_waits() {
     for (next, expected) in [
         (NextRecord::Nothing, ["finished"; 3]),

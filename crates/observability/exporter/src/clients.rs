@@ -10,10 +10,8 @@ use ottla_metrics::{Labels, MetricsWriter};
 
 /// Writes the page.
 pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
-    let mut about = text.gauge("kafka_client_info", "Software, address and other attributes of a client");
-    for client in clients {
-        about.sample(&client.labels.and(&client.attributes), 1);
-    }
+    text.gauge("kafka_client_info", "Software, address and other attributes of a client")
+        .samples(clients.iter().map(|client| (client.labels.and(&client.attributes), 1)));
     // The samples of one metric must be contiguous on the page, so they are first collected from all clients.
     let mut families = BTreeMap::<&str, Vec<(&Labels, &Metric)>>::new();
     for client in clients {
@@ -26,9 +24,7 @@ pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
         let is_counter = metrics.iter().all(|(_, metric)| metric.is_counter);
         let mut family = if is_counter { text.counter(name, help) } else { text.gauge(name, help) };
         for (client, metric) in metrics {
-            for (labels, value) in metric.samples() {
-                family.sample(&client.and(labels), value);
-            }
+            family.samples(metric.samples().map(|(labels, value)| (client.and(labels), value)));
         }
     }
     text.finish();
@@ -36,11 +32,8 @@ pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
 
 /// Writes the broker's own metrics about telemetry.
 pub(crate) fn write_counts(text: &mut MetricsWriter, counts: TelemetryCounts) {
-    text.gauge(
-        "kafka_server_client_metrics_instance_count",
-        "Clients that ask for subscriptions or push metrics",
-    )
-    .value(counts.instances);
+    let name = "kafka_server_client_metrics_instance_count";
+    text.gauge(name, "Clients that ask for subscriptions or push metrics").value(counts.instances);
     let name = "kafka_server_client_metrics_unknown_subscription_request_count";
     text.counter(name, "Pushes with an outdated subscription id").value(counts.unknown_subscriptions);
 }

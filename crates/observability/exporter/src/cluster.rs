@@ -37,11 +37,11 @@ pub(crate) fn write_controller(text: &mut MetricsWriter, image: &Image, quorum: 
     ] {
         text.gauge(&format!("kafka_controller_kafkacontroller_{name}"), help).value(value);
     }
-    text.counter(
-        "kafka_controller_controllerstats_uncleanleaderelections_total",
-        "Leaders elected from outside the ISR",
-    )
-    .value(metrics.unclean_elections.get());
+    // The second name is that of Strimzi's metrics reporter.
+    for suffix in ["", "persec"] {
+        let name = format!("kafka_controller_controllerstats_uncleanleaderelections{suffix}_total");
+        text.counter(&name, "Leaders elected from outside the ISR").value(metrics.unclean_elections.get());
+    }
 }
 
 /// Writes the state of the metadata quorum, under the names of Strimzi and of jmx_exporter's example. `voter`
@@ -58,7 +58,7 @@ pub(crate) fn write_quorum(text: &mut MetricsWriter, quorum: &Status, voter: Opt
     text.gauge("kafka_server_raftmetrics_current_state", help)
         .sample(&Labels::new(&[("current_state", &state)]), 1);
     text.gauge("kafka_server_raft_metrics_current_state_info", help)
-        .sample(&Labels::new(&[("state", &state)]), 1);
+        .sample(&Labels::new(&[("state", &state), ("current_state", &state)]), 1);
     for (name, help, value) in [
         ("current_leader", "Node id of the leader, or -1", quorum.leader.map_or(-1, i64::from)),
         // As in Kafka, only the leader reports its vote.
@@ -84,6 +84,8 @@ pub(crate) fn write_channel(text: &mut MetricsWriter, channel: &ChannelCounts) {
         for prefix in ["kafka_server_raftchannelmetrics", "kafka_server_raft_channel_metrics"] {
             text.counter(&format!("{prefix}_{name}_total"), help).value(counter.get());
         }
+        // Strimzi's metrics reporter drops the suffix, and calls the total a gauge.
+        text.gauge(&format!("kafka_server_raft_channel_metrics_{name}"), help).value(counter.get());
     }
 }
 

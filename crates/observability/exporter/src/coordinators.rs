@@ -2,7 +2,7 @@
 //! `share-coordinator-metrics`.
 
 use ottla_coordinator_manager::{Coordinators, HostedCoordinator, ShardState, transactions::Transactions};
-use ottla_metrics::{Labels, MetricsWriter, RecentTimes};
+use ottla_metrics::{MetricsWriter, RecentTimes};
 use ottla_share_state::state::ShareStates;
 
 pub(crate) fn write(
@@ -33,10 +33,8 @@ pub(crate) fn write_share(text: &mut MetricsWriter, states: &Coordinators<ShareS
     let counts = states.metrics();
     text.counter("kafka_server_share_coordinator_metrics_write_total", "Writes of share state")
         .value(counts.writes.get());
-    for (kind, value) in ["avg", "max"].into_iter().zip(counts.write_times.average_and_maximum()) {
-        let name = format!("kafka_server_share_coordinator_metrics_write_latency_{kind}");
-        text.gauge(&name, "Milliseconds to write share state").value(value);
-    }
+    let name = "kafka_server_share_coordinator_metrics_write_latency";
+    write_recent(text, name, "Milliseconds to write share state", &counts.write_times);
 }
 
 fn write_partitions<C: HostedCoordinator>(
@@ -46,17 +44,19 @@ fn write_partitions<C: HostedCoordinator>(
 ) {
     let name = format!("kafka_server_{coordinator}_coordinator_metrics_num_partitions");
     let help = format!("Partitions of {} that this broker leads", C::TOPIC);
-    let mut partitions = text.gauge(&name, &help);
-    for (label, state) in
-        [("active", ShardState::Active), ("loading", ShardState::Loading), ("failed", ShardState::Failed)]
-    {
-        partitions.sample(&Labels::new(&[("state", &label)]), shards.partitions_in(state));
-    }
+    let states =
+        [("active", ShardState::Active), ("loading", ShardState::Loading), ("failed", ShardState::Failed)];
+    text.gauge(&name, &help).by("state", states.map(|(label, state)| (label, shards.partitions_in(state))));
 }
 
 fn write_times(text: &mut MetricsWriter, coordinator: &str, times: &RecentTimes) {
+    let name = format!("kafka_server_{coordinator}_coordinator_metrics_partition_load_time");
+    write_recent(text, &name, "Milliseconds to load a partition", times);
+}
+
+/// Writes the average and the maximum of recent times.
+pub(crate) fn write_recent(text: &mut MetricsWriter, name: &str, help: &str, times: &RecentTimes) {
     for (kind, value) in ["avg", "max"].into_iter().zip(times.average_and_maximum()) {
-        let name = format!("kafka_server_{coordinator}_coordinator_metrics_partition_load_time_{kind}");
-        text.gauge(&name, "Milliseconds to load a partition").value(value);
+        text.gauge(&format!("{name}_{kind}"), help).value(value);
     }
 }

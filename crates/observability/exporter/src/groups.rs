@@ -28,7 +28,7 @@ use ottla_coordinator_manager::{
     PendingResponse,
     groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchResult},
 };
-use ottla_metrics::{Labels, MetricsWriter};
+use ottla_metrics::MetricsWriter;
 use ottla_net::blocking::block_in_place_if;
 use ottla_report::GroupLag;
 use ottla_types::{ErrorCode, Offset, TopicPartition};
@@ -242,17 +242,11 @@ impl Groups {
             |kind: GroupType, state: &str| of_type(kind).filter(|group| group.listed.state == state).count();
         let offsets = offset_count(&self.groups);
         let prefix = "kafka_server_group_coordinator_metrics";
-        let name = format!("{prefix}_group_count");
-        let mut protocols = text.gauge(&name, "Groups by protocol");
-        for (kind, _) in STATES {
-            protocols.sample(&Labels::new(&[("protocol", &kind.name())]), of_type(kind).count());
-        }
+        text.gauge(&format!("{prefix}_group_count"), "Groups by protocol")
+            .by("protocol", STATES.map(|(kind, _)| (kind.name(), of_type(kind).count())));
         for (kind, states) in STATES {
-            let name = format!("{prefix}_{}_group_count", kind.name());
-            let mut counts = text.gauge(&name, "Groups of this protocol by state");
-            for &state in states {
-                counts.sample(&Labels::new(&[("state", &state)]), in_state(kind, state));
-            }
+            text.gauge(&format!("{prefix}_{}_group_count", kind.name()), "Groups of this protocol by state")
+                .by("state", states.iter().map(|&state| (state, in_state(kind, state))));
         }
         text.gauge(&format!("{prefix}_offset_count"), "Committed offsets").value(offsets);
         // Kafka also has older names without labels. They count only classic groups, but all offsets.

@@ -167,15 +167,8 @@ impl Exporter {
         let tracker = &mut self.history.lock().offset_tracker;
         tracker.expire(now);
         groups.record_offsets(tracker, now);
-        for share_partition in
-            report.queues.iter().filter(|share_partition| share_partition.load_error.is_none())
-        {
-            tracker.record(
-                (&share_partition.group, &share_partition.topic, share_partition.partition),
-                share_partition.start,
-                share_partition.lag > 0,
-                now,
-            );
+        for it in report.queues.iter().filter(|it| it.load_error.is_none()) {
+            tracker.record((&it.group, &it.topic, it.partition), it.start, it.lag > 0, now);
         }
     }
 
@@ -190,14 +183,12 @@ impl Exporter {
         sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
         let partial = described.with_unknown_lag();
         sample.lacks_groups |= !partial.is_empty();
-        sample.lacks_groups |= lacks_share_partitions
-            || report.queues.iter().any(|share_partition| share_partition.load_error.is_some());
+        sample.lacks_groups |=
+            lacks_share_partitions || report.queues.iter().any(|it| it.load_error.is_some());
         let groups = described.lags().into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
         let mut lags: HashMap<String, i64> = groups.collect();
-        report.queues.into_iter().for_each(|share_partition| {
-            *lags.entry(share_partition.group).or_default() += share_partition.lag
-        });
+        report.queues.into_iter().for_each(|it| *lags.entry(it.group).or_default() += it.lag);
         (lags, partial)
     }
 }

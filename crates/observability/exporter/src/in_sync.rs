@@ -7,11 +7,9 @@
 use std::sync::Arc;
 
 use ottla_metadata::{BrokerRegistration, Partition, directory::INELIGIBLE};
+use ottla_types::FirstFew;
 
 use crate::Exporter;
-
-/// Maximum number of partitions that a sentence names. Further ones are only counted.
-const SHOWN_PARTITIONS: usize = 5;
 
 /// A partition with the name of its topic and its index.
 type NamedPartition<'a> = (&'a str, i32, &'a Partition);
@@ -80,9 +78,7 @@ fn of_broker(
     let Some(own) = own.filter(|own| own.epoch >= epoch && own.is_active()) else {
         return vec!["This broker waits until the active controller has registered and unfenced it.".into()];
     };
-    let mut behind = Tally::default();
-    let mut ineligible = Tally::default();
-    let mut offline = Tally::default();
+    let [mut behind, mut ineligible, mut offline] = <[FirstFew; 3]>::default();
     for (topic, index, partition) in partitions {
         let Some(dir) = partition.directory_of(own.id) else { continue };
         // A replica cannot catch up without a leader. A replica that a reassignment is adding is not awaited
@@ -93,45 +89,19 @@ fn of_broker(
         }
         // A replica that has left the ISR on its own and must not be elected, for example while it repairs
         // its log, has the special directory id `INELIGIBLE` in the metadata.
-        let tally = match dir {
+        let list = match dir {
             INELIGIBLE => &mut ineligible,
             dir if own.has_online_dir(dir) => &mut behind,
             _ => &mut offline,
         };
-        tally.add(topic, index);
+        list.push(format_args!("{topic}-{index}"));
     }
-    let sentences = [
-        behind.sentence("Replicas that still catch up with their leaders"),
-        ineligible
-            .sentence("Replicas that are ineligible because of a repair, a resync, or a hung or full disk"),
-        offline.sentence("Replicas in an offline log directory, which need a new disk or another broker"),
+    let lists = [
+        (behind, "Replicas that still catch up with their leaders"),
+        (ineligible, "Replicas that are ineligible because of a repair, a resync, or a hung or full disk"),
+        (offline, "Replicas in an offline log directory, which need a new disk or another broker"),
     ];
-    sentences.into_iter().flatten().collect()
-}
-
-/// The replicas that are out of sync for one reason.
-#[derive(Default)]
-struct Tally {
-    count: usize,
-    names: Vec<String>,
-}
-
-impl Tally {
-    fn add(&mut self, topic: &str, index: i32) {
-        self.count += 1;
-        if self.names.len() < SHOWN_PARTITIONS {
-            self.names.push(format!("{topic}-{index}"));
-        }
-    }
-
-    fn sentence(&self, subject: &str) -> Option<String> {
-        let names = self.names.join(", ");
-        match self.count - self.names.len() {
-            0 if names.is_empty() => None,
-            0 => Some(format!("{subject}: {names}.")),
-            more => Some(format!("{subject}: {names}, and {more} more.")),
-        }
-    }
+    lists.iter().filter(|(list, _)| list.count() > 0).map(|(list, what)| format!("{what}: {list}.")).collect()
 }
 
 #[cfg(test)]
@@ -222,9 +192,7 @@ mod tests {
 
     #[test]
     fn names_only_a_few_partitions() {
-        let expected =
-            "Replicas that still catch up with their leaders: t-0, t-1, t-2, t-3, t-4, and 3 more.";
-        assert_eq!(waits(&vec![lagging(); 8]), [expected]);
+        assert!(waits(&vec![lagging(); 100])[0].ends_with(", t-26 and 73 more."));
     }
 
     #[test]

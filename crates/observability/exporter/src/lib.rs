@@ -478,9 +478,14 @@ impl Exporter {
         for name in [
             "kafka_network_socketserver_networkprocessoravgidle_percent",
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+            "kafka_network_socketserver_networkprocessoravgidlepercent",
         ] {
             text.gauge(name, help).value(idle);
         }
+        // Strimzi's metrics reporter exports Kafka's meter as it is.
+        let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_total";
+        let idle = self.node.clock.monotonic().saturating_sub(busy_time() / workers as u32);
+        text.counter(name, "Idle nanoseconds of an average worker thread").value(idle.as_nanos());
     }
 }
 

@@ -28,11 +28,9 @@ const OF_DIRS: [DirMetric; 11] = [
 
 pub(crate) fn write_flushes(text: &mut MetricsWriter, flushes: &Timings) {
     let name = "kafka_log_logflushstats_logflushrateandtimems";
-    let mut times = text.gauge(name, "Milliseconds for the sync of a log");
-    for ((quantile, _), micros) in QUANTILES.into_iter().zip(flushes.times.quantiles().into_iter().flatten())
-    {
-        times.sample(&Labels::new(&[("quantile", &quantile)]), micros as f64 / 1000.0);
-    }
+    let times = flushes.times.quantiles().into_iter().flatten().map(|micros| micros as f64 / 1000.0);
+    let quantiles = QUANTILES.into_iter().map(|(quantile, _)| quantile);
+    text.gauge(name, "Milliseconds for the sync of a log").by("quantile", quantiles.zip(times));
     text.counter(&format!("{name}_count"), "Syncs of logs").value(flushes.count.get());
 }
 
@@ -49,9 +47,7 @@ pub(crate) fn write_dirs(text: &mut MetricsWriter, replicas: &ReplicaManager) {
         let name = format!("ottla_log_dir_{name}");
         let mut family =
             if name.ends_with("_total") { text.counter(&name, help) } else { text.gauge(&name, help) };
-        for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(dir)?))) {
-            family.sample(&Labels::new(&[("logDirectory", &dir.path.display())]), value);
-        }
+        family.by("logDirectory", dirs.iter().filter_map(|dir| Some((dir.path.display(), value(dir)?))));
     }
     write_slow_calls(text, &dirs);
     text.gauge("ottla_replicas_corrupt", "Replicas with corrupt batches that are not repaired yet")
@@ -67,47 +63,27 @@ fn write_slow_calls(text: &mut MetricsWriter, dirs: &[DirStatus]) {
             dir.slow_calls.map(|(call, totals)| (labels(call), totals))
         })
     };
-    let mut counts = text.counter("ottla_log_dir_slow_calls_total", "Disk calls that took 100 ms or more");
-    for (labels, (count, _)) in slow() {
-        counts.sample(&labels, count);
-    }
-    let mut times = text.counter("ottla_log_dir_slow_call_seconds_total", "Duration of the slow disk calls");
-    for (labels, (_, took)) in slow() {
-        times.sample(&labels, took.as_secs_f64());
-    }
+    text.counter("ottla_log_dir_slow_calls_total", "Disk calls that took 100 ms or more")
+        .samples(slow().map(|(labels, (count, _))| (labels, count)));
+    text.counter("ottla_log_dir_slow_call_seconds_total", "Duration of the slow disk calls")
+        .samples(slow().map(|(labels, (_, took))| (labels, took.as_secs_f64())));
 }
 
 pub(crate) fn write_cleaner(text: &mut MetricsWriter, status: &CleanerStatus) {
     let percent = |ratio: f64| (100.0 * ratio).floor();
-    let seconds = status.last_duration.as_secs();
-    let cleaner = "kafka_log_logcleaner";
-    let manager = "kafka_log_logcleanermanager";
-    let mut gauge = |name: String, help, value: f64| text.gauge(&name, help).value(value);
-    gauge(
-        format!("{cleaner}_cleaner_recopy_percent"),
-        "Size of the last compacted log, compared with before",
-        percent(status.last_recopy_ratio),
-    );
-    gauge(format!("{cleaner}_max_clean_time_secs"), "Duration of the last compaction", seconds as f64);
-    gauge(
-        format!("{manager}_max_dirty_percent"),
-        "Largest percentage of bytes in a log that were not compacted yet",
-        percent(status.max_dirty_ratio),
-    );
-    gauge(
-        format!("{manager}_time_since_last_run_ms"),
-        "Time since the last search for logs to compact",
-        status.since_last_run_ms as f64,
-    );
-    let mut logs = text.gauge(
-        "kafka_log_logcleanermanager_uncleanable_partitions_count",
-        "Logs that are not compacted because they are corrupt",
-    );
-    for (dir, (count, _)) in &status.uncleanable {
-        logs.sample(&Labels::new(&[("logDirectory", &dir.display())]), count);
-    }
-    let mut bytes = text.gauge("kafka_log_logcleanermanager_uncleanable_bytes", "Bytes of corrupt logs");
-    for (dir, (_, size)) in &status.uncleanable {
-        bytes.sample(&Labels::new(&[("logDirectory", &dir.display())]), size);
-    }
+    let name = "kafka_log_logcleaner_cleaner_recopy_percent";
+    text.gauge(name, "Size of the last compacted log, compared with before")
+        .value(percent(status.last_recopy_ratio));
+    text.gauge("kafka_log_logcleaner_max_clean_time_secs", "Duration of the last compaction")
+        .value(status.last_duration.as_secs());
+    let name = "kafka_log_logcleanermanager_max_dirty_percent";
+    text.gauge(name, "Largest percentage of bytes in a log that were not compacted yet")
+        .value(percent(status.max_dirty_ratio));
+    let name = "kafka_log_logcleanermanager_time_since_last_run_ms";
+    text.gauge(name, "Time since the last search for logs to compact").value(status.since_last_run_ms);
+    let name = "kafka_log_logcleanermanager_uncleanable_partitions_count";
+    text.gauge(name, "Logs that are not compacted because they are corrupt")
+        .by("logDirectory", status.uncleanable.iter().map(|(dir, (count, _))| (dir.display(), count)));
+    text.gauge("kafka_log_logcleanermanager_uncleanable_bytes", "Bytes of corrupt logs")
+        .by("logDirectory", status.uncleanable.iter().map(|(dir, (_, size))| (dir.display(), size)));
 }

@@ -141,11 +141,8 @@ pub(crate) fn write(
         for (index, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             assigned_here += 1;
             let replica = hosted.as_ref().and_then(|hosted| hosted.partition(index));
-            snapshot.extend(
-                replica
-                    .filter(|replica| !replica.is_offline())
-                    .map(|replica| ReplicaSnapshot::new(replica, assigned, node, liveness)),
-            );
+            let online = replica.filter(|replica| !replica.is_offline());
+            snapshot.extend(online.map(|replica| ReplicaSnapshot::new(replica, assigned, node, liveness)));
         }
     }
     let mut gauge = |name: &str, help: &str, value: i64| {
@@ -155,11 +152,8 @@ pub(crate) fn write(
         gauge(name, help, snapshot.iter().map(value).sum());
     }
     gauge("partitioncount", "Replicas on this broker", assigned_here as i64);
-    gauge(
-        "offlinereplicacount",
-        "Replicas in failed log directories",
-        (assigned_here - snapshot.len()) as i64,
-    );
+    let offline = assigned_here - snapshot.len();
+    gauge("offlinereplicacount", "Replicas in failed log directories", offline as i64);
     for (name, help, counter) in [
         ("isrshrinks", "Times that an ISR has shrunk", &metrics.isr_shrinks),
         ("isrexpands", "Times that an ISR has expanded", &metrics.isr_expands),
@@ -205,12 +199,9 @@ fn write_leaders(
         true => shows_offline.then_some(NO_LEADER),
         false => (partition.leader == node).then_some(node),
     };
-    let mut counts = text.gauge("kafka_topic_partitions", "Partitions of a topic");
-    for topic in image.topics.iter() {
-        if topic.partition(0).is_some_and(|first| shown_leader(first).is_some()) {
-            counts.sample(&Labels::new(&[("topic", &topic.name)]), topic.partition_count());
-        }
-    }
+    let shown = image.topics.iter().filter(|it| it.partition(0).is_some_and(|it| shown_leader(it).is_some()));
+    text.gauge("kafka_topic_partitions", "Partitions of a topic")
+        .by("topic", shown.map(|topic| (&topic.name, topic.partition_count())));
     if detail < Detail::Partition {
         return;
     }
@@ -230,9 +221,6 @@ fn write_each<'a>(
     snapshot: impl Iterator<Item = &'a ReplicaSnapshot> + Clone,
 ) {
     for (name, help, value) in gauges {
-        let mut family = text.gauge(name, help);
-        for snapshot in snapshot.clone() {
-            family.sample(&snapshot.labels, value(snapshot));
-        }
+        text.gauge(name, help).samples(snapshot.clone().map(|replica| (&replica.labels, value(replica))));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use ottla_metrics::{Labels, MetricsWriter};
+use ottla_metrics::MetricsWriter;
 use ottla_types::Clock;
 
 pub(crate) fn write(text: &mut MetricsWriter, clock: &dyn Clock) {
@@ -15,23 +15,15 @@ pub(crate) fn write(text: &mut MetricsWriter, clock: &dyn Clock) {
     if let Some(seconds) = usage.cpu_seconds {
         text.counter("process_cpu_seconds_total", "CPU time of the process").value(seconds);
     }
-    if let Some(bytes) = usage.resident_bytes {
-        text.gauge("process_resident_memory_bytes", "Resident memory of the process").value(bytes);
+    for (name, help, value) in [
+        ("process_resident_memory_bytes", "Resident memory of the process", usage.resident_bytes),
+        ("process_open_fds", "Open file descriptors", usage.open_files.map(|it| it as u64)),
+        ("process_max_fds", "Maximum number of open file descriptors", usage.max_open_files),
+        ("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks", usage.disk_read_bytes),
+        ("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks", usage.disk_write_bytes),
+    ] {
+        value.into_iter().for_each(|value| text.gauge(name, help).value(value));
     }
-    if let Some(files) = usage.open_files {
-        text.gauge("process_open_fds", "Open file descriptors").value(files);
-    }
-    if let Some(limit) = usage.max_open_files {
-        text.gauge("process_max_fds", "Maximum number of open file descriptors").value(limit);
-    }
-    let mut services = text.gauge("ottla_services_running", "Tasks or threads of a background service");
-    for (name, count) in ottla_service::running() {
-        services.sample(&Labels::new(&[("service", &name)]), count);
-    }
-    if let Some(bytes) = usage.disk_read_bytes {
-        text.gauge("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks").value(bytes);
-    }
-    if let Some(bytes) = usage.disk_write_bytes {
-        text.gauge("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks").value(bytes);
-    }
+    text.gauge("ottla_services_running", "Tasks or threads of a background service")
+        .by("service", ottla_service::running());
 }

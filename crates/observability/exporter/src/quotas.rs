@@ -20,20 +20,17 @@ pub(crate) fn write(text: &mut MetricsWriter, quotas: &Quotas, now: Millis) {
         groups.sort_by(|(a, _), (b, _)| (&a.user, &a.client_id).cmp(&(&b.user, &b.client_id)));
         used.extend(groups.into_iter().map(|(group, usage)| (kind, labels(kind, &group), usage)));
     }
-    let mut family = text.gauge("kafka_server_quota_byte_rate", "Bytes per second of clients with quotas");
-    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind != QuotaType::Request) {
-        family.sample(labels, usage.rate(now));
-    }
+    let rates = |of_requests: bool| {
+        let used = used.iter().filter(move |(kind, ..)| (*kind == QuotaType::Request) == of_requests);
+        used.map(|(_, labels, usage)| (labels, usage.rate(now)))
+    };
+    text.gauge("kafka_server_quota_byte_rate", "Bytes per second of clients with quotas")
+        .samples(rates(false));
     let help = "Time that requests of clients with quotas take, in percent of one thread";
-    let mut family = text.gauge("kafka_server_quota_request_time", help);
-    for (_, labels, usage) in used.iter().filter(|(kind, ..)| *kind == QuotaType::Request) {
-        family.sample(labels, usage.rate(now));
-    }
+    text.gauge("kafka_server_quota_request_time", help).samples(rates(true));
     let help = "Average milliseconds that clients had to wait because of their quotas";
-    let mut family = text.gauge("kafka_server_quota_throttle_time", help);
-    for (_, labels, usage) in &used {
-        family.sample(labels, usage.average_throttle_ms(now));
-    }
+    text.gauge("kafka_server_quota_throttle_time", help)
+        .samples(used.iter().map(|(_, labels, usage)| (labels, usage.average_throttle_ms(now))));
 }
 
 /// Returns the labels of a quota group. As in Kafka's MBeans, an empty user or client id is omitted.

@@ -141,21 +141,14 @@ impl Exporter {
                 history.grows(&group.id) || (group.members == 0 && history.is_left_unread(&group.id));
             for (topic, positions) in &mut group.positions {
                 for position in positions {
-                    position.motion = history.offset_tracker.movement(
-                        (&group.id, topic, position.partition),
-                        position.offset,
-                        now,
-                    );
+                    let key = (&*group.id, &**topic, position.partition);
+                    position.motion = history.offset_tracker.movement(key, position.offset, now);
                 }
             }
         }
-        for share_partition in &mut report.queues {
-            share_partition.grows = history.grows(&share_partition.group);
-            share_partition.motion = history.offset_tracker.movement(
-                (&share_partition.group, &share_partition.topic, share_partition.partition),
-                share_partition.start,
-                now,
-            );
+        for it in &mut report.queues {
+            it.grows = history.grows(&it.group);
+            it.motion = history.offset_tracker.movement((&it.group, &it.topic, it.partition), it.start, now);
         }
     }
 

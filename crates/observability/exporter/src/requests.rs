@@ -22,19 +22,11 @@ type CounterOf = fn(&AuthCounts) -> &Counter;
 
 /// Authentication counters: the suffix of the metric's name, its help text, and the counter.
 const AUTH_COUNTERS: [(&str, &str, CounterOf); 5] = [
-    ("successful_authentication_total", "Authenticated clients", |auth_counts| &auth_counts.first.successful),
-    ("failed_authentication_total", "Failed SASL and TLS handshakes", |auth_counts| {
-        &auth_counts.first.failed
-    }),
-    ("successful_reauthentication_total", "Reauthentications", |auth_counts| {
-        &auth_counts.reauthentications.successful
-    }),
-    ("failed_reauthentication_total", "Failed reauthentications", |auth_counts| {
-        &auth_counts.reauthentications.failed
-    }),
-    ("expired_connections_killed_count", "Connections that outlived their session", |auth_counts| {
-        &auth_counts.expired
-    }),
+    ("successful_authentication_total", "Authenticated clients", |it| &it.first.successful),
+    ("failed_authentication_total", "Failed SASL and TLS handshakes", |it| &it.first.failed),
+    ("successful_reauthentication_total", "Reauthentications", |it| &it.reauthentications.successful),
+    ("failed_reauthentication_total", "Failed reauthentications", |it| &it.reauthentications.failed),
+    ("expired_connections_killed_count", "Connections that outlived their session", |it| &it.expired),
 ];
 
 /// Requests that Kafka lets wait in a "purgatory", for records or for other replicas.
@@ -74,12 +66,8 @@ pub(crate) fn write(text: &mut MetricsWriter, requests: &RequestMetrics) {
                 family.sample(&labels, micros as f64 / 1000.0);
             }
         }
-        let name = format!("{name}_count");
-        let mut family = text.counter(&name, "Requests by API");
-        for (request, api) in &used {
-            let count: u64 = api.versions().map(|(_, count)| count).sum();
-            family.sample(&Labels::new(&[("request", request)]), count);
-        }
+        let counts = used.iter().map(|(request, api)| (request, api.versions().map(|it| it.1).sum::<u64>()));
+        text.counter(&format!("{name}_count"), "Requests by API").by("request", counts);
     }
 }
 
@@ -91,22 +79,15 @@ pub(crate) fn write_connections<'a>(
     listeners.sort_by(|a, b| a.0.cmp(&b.0));
     // Kafka has a series per network thread. Here, all listeners share one pool of threads, with number 0.
     let labels = |listener: &Arc<str>| Labels::new(&[("listener", listener), ("networkProcessor", &0)]);
-    let mut family =
-        text.gauge("kafka_server_socket_server_metrics_connection_count", "Open connections by listener");
-    for (listener, count) in &listeners {
-        family.sample(&labels(listener), count.open);
-    }
-    let name = "kafka_server_socket_server_metrics_connection_creation_total";
-    let mut family = text.counter(name, "Accepted connections by listener");
-    for (listener, count) in &listeners {
-        family.sample(&labels(listener), count.accepted);
-    }
+    let all = || listeners.iter().map(|(listener, count)| (labels(listener), count));
+    let prefix = "kafka_server_socket_server_metrics";
+    text.gauge(&format!("{prefix}_connection_count"), "Open connections by listener")
+        .samples(all().map(|(labels, count)| (labels, count.open)));
+    text.counter(&format!("{prefix}_connection_creation_total"), "Accepted connections by listener")
+        .samples(all().map(|(labels, count)| (labels, count.accepted)));
     for (kind, help, counter) in AUTH_COUNTERS {
-        let name = format!("kafka_server_socket_server_metrics_{kind}");
-        let mut family = text.counter(&name, help);
-        for (listener, count) in &listeners {
-            family.sample(&labels(listener), counter(&count.auth_counts).get());
-        }
+        text.counter(&format!("{prefix}_{kind}"), help)
+            .samples(all().map(|(labels, count)| (labels, counter(&count.auth_counts).get())));
     }
     let expired: u64 = listeners.iter().map(|(_, count)| count.auth_counts.expired.get()).sum();
     let name = "kafka_network_socketserver_expiredconnectionskilledcount";
@@ -139,10 +120,7 @@ pub(crate) fn write_waiting(text: &mut MetricsWriter, requests: &RequestMetrics)
     let waiting = WAITING.map(|name| (name, requests.api(name).waiting()));
     for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
-        let mut family = text.gauge(&name, "Delayed requests");
-        for (request, count) in waiting {
-            family.sample(&Labels::new(&[("delayedOperation", &request)]), count);
-        }
+        text.gauge(&name, "Delayed requests").by("delayedOperation", waiting);
     }
 }
 
@@ -152,9 +130,6 @@ pub(crate) fn write_sessions(text: &mut MetricsWriter, counts: &FetchSessionCoun
         .value(counts.sessions.get());
     text.gauge(&format!("{prefix}_numincrementalfetchpartitionscached"), "Partitions of all fetch sessions")
         .value(counts.partitions.get());
-    text.counter(
-        &format!("{prefix}_incrementalfetchsessionevictions_total"),
-        "Fetch sessions evicted by other sessions",
-    )
-    .value(counts.evictions.get());
+    let name = format!("{prefix}_incrementalfetchsessionevictions_total");
+    text.counter(&name, "Fetch sessions evicted by other sessions").value(counts.evictions.get());
 }

@@ -9,7 +9,7 @@ use ottla_share_core::delivery::{DeliveryDiagnostics, WindowLimit};
 use ottla_share_manager::{Backlog, Deliveries, QueueProgress, QueueStatus};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use crate::Detail;
+use crate::{Detail, coordinators::write_recent};
 
 /// Timeout for reading the states of share partitions, which may need disk I/O. If it expires, the page omits
 /// them.
@@ -78,61 +78,38 @@ pub(crate) fn to_report(status: QueueStatus) -> SharePartitionReport {
 /// Writes the broker-wide metrics.
 pub(crate) fn write_counts(text: &mut MetricsWriter, deliveries: &Deliveries) {
     let counts = deliveries.counts();
+    let acknowledged =
+        [&counts.accepted, &counts.released, &counts.rejected, &counts.renewed].map(|it| it.get());
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
-    let mut acknowledged = text.counter(name, "Records that share consumers have acknowledged");
-    for (kind, counter) in [
-        ("Accept", &counts.accepted),
-        ("Release", &counts.released),
-        ("Reject", &counts.rejected),
-        ("Renew", &counts.renewed),
-    ] {
-        acknowledged.sample(&Labels::new(&[("ackType", &kind)]), counter.get());
-    }
+    text.counter(name, "Records that share consumers have acknowledged")
+        .by("ackType", ["Accept", "Release", "Reject", "Renew"].into_iter().zip(acknowledged));
+    let name = "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total";
+    text.counter(name, "Records whose locks have expired").value(counts.expired_locks.get());
+    let name = "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count";
+    text.counter(name, "Records whose dead letters are written").value(counts.dead_letters.get());
+    let name = "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total";
+    text.counter(name, "Failed attempts to write dead letters").value(counts.failed_dead_letters.get());
+    let name = "kafka_server_sharesessioncache_sharesessionevictions_total";
+    text.counter(name, "Share sessions that the broker has removed").value(counts.session_evictions.get());
     for (name, help, counter) in [
+        ("acquired_records", "Deliveries of records to share consumers", &counts.acquired),
+        ("failed_loads", "Failed loads of share partitions", &counts.failed_loads),
         (
-            "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total",
-            "Records whose locks have expired",
-            &counts.expired_locks,
-        ),
-        (
-            "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count",
-            "Records whose dead letters are written",
-            &counts.dead_letters,
-        ),
-        (
-            "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total",
-            "Failed attempts to write dead letters",
-            &counts.failed_dead_letters,
-        ),
-        (
-            "kafka_server_sharesessioncache_sharesessionevictions_total",
-            "Share sessions that the broker has removed",
-            &counts.session_evictions,
-        ),
-        ("ottla_share_acquired_records_total", "Deliveries of records to share consumers", &counts.acquired),
-        ("ottla_share_failed_loads_total", "Failed loads of share partitions", &counts.failed_loads),
-        (
-            "ottla_share_unpacked_batches_total",
+            "unpacked_batches",
             "Batches that were unpacked to send only some of their records",
             &counts.unpacked_batches,
         ),
-        (
-            "ottla_share_failed_state_writes_total",
-            "Failed writes to share coordinators",
-            &counts.failed_writes,
-        ),
+        ("failed_state_writes", "Failed writes to share coordinators", &counts.failed_writes),
     ] {
-        text.counter(name, help).value(counter.get());
+        text.counter(&format!("ottla_share_{name}_total"), help).value(counter.get());
     }
     let sessions = deliveries.session_counts();
     text.gauge("kafka_server_sharesessioncache_sharesessionscount", "Share sessions")
         .value(sessions.sessions);
     text.gauge("kafka_server_sharesessioncache_sharepartitionscount", "Partitions of all share sessions")
         .value(sessions.partitions);
-    for (kind, value) in ["avg", "max"].into_iter().zip(counts.load_times.average_and_maximum()) {
-        let name = format!("ottla_share_partition_load_time_{kind}");
-        text.gauge(&name, "Milliseconds to load a share partition from its coordinator").value(value);
-    }
+    let help = "Milliseconds to load a share partition from its coordinator";
+    write_recent(text, "ottla_share_partition_load_time", help, &counts.load_times);
 }
 
 /// Writes the per-group metrics. `statuses` come from [`describe`], and `max_bytes` limits the total size of
@@ -160,23 +137,17 @@ pub(crate) fn write_share_partitions(
 fn write_topics(text: &mut MetricsWriter, statuses: &[QueueStatus]) {
     let all = || statuses.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
     let name = "ottla_share_stalled_partitions";
-    let mut stalled = text.gauge(name, "Share partitions that cannot load, or have too many waiting records");
-    for topic in all() {
-        stalled.sample(&labels(&topic[0]), topic.iter().filter(|status| is_stalled(status)).count());
-    }
-    let mut letters = text.counter("ottla_share_dead_letters_total", "Written dead letters of a share group");
-    for topic in all() {
-        letters.sample(&labels(&topic[0]), topic[0].dead_letters_of_topic);
-    }
+    text.gauge(name, "Share partitions that cannot load, or have too many waiting records")
+        .samples(all().map(|topic| (labels(&topic[0]), topic.iter().filter(|it| is_stalled(it)).count())));
+    text.counter("ottla_share_dead_letters_total", "Written dead letters of a share group")
+        .samples(all().map(|topic| (labels(&topic[0]), topic[0].dead_letters_of_topic)));
     // Topics with a partition that failed to load are omitted, so that an unknown backlog does not look like
     // a small one.
     let loaded = || all().filter(|topic| topic.iter().all(|status| status.load_error.is_none()));
     let mut sums = |name: &str, help: &str, value: fn(&Backlog) -> i64| {
-        let mut family = text.gauge(name, help);
-        for topic in loaded() {
-            let sum = topic.iter().map(|status| value(&status.backlog)).fold(0, i64::saturating_add);
-            family.sample(&labels(&topic[0]), sum);
-        }
+        let sum =
+            |topic: &[QueueStatus]| topic.iter().map(|it| value(&it.backlog)).fold(0, i64::saturating_add);
+        text.gauge(name, help).samples(loaded().map(|topic| (labels(&topic[0]), sum(topic))));
     };
     sums("ottla_share_lag", "Records that a share group has not finished", |it| it.lag);
     sums("ottla_share_open_records", "Records that were delivered and are not finished", |it| {
@@ -188,11 +159,9 @@ fn write_topics(text: &mut MetricsWriter, statuses: &[QueueStatus]) {
         it.progress.stats.archiving
     });
     let name = "ottla_share_oldest_open_record_age_seconds";
-    let mut ages = text.gauge(name, "Age of the oldest record that a share group has not finished");
-    for topic in loaded() {
-        let oldest_ms = topic.iter().map(|status| status.backlog.oldest_ms).fold(0, i64::max);
-        ages.sample(&labels(&topic[0]), oldest_ms as f64 / 1000.0);
-    }
+    let oldest_ms = |topic: &[QueueStatus]| topic.iter().map(|it| it.backlog.oldest_ms).fold(0, i64::max);
+    text.gauge(name, "Age of the oldest record that a share group has not finished")
+        .samples(loaded().map(|topic| (labels(&topic[0]), oldest_ms(topic) as f64 / 1000.0)));
 }
 
 /// True if no consumer holds records or can acquire any. Reaching a limit is not sufficient, because a busy
@@ -204,19 +173,14 @@ fn is_stalled(status: &QueueStatus) -> bool {
 }
 
 fn write_partitions(text: &mut MetricsWriter, statuses: &[QueueStatus]) {
-    let of_partition =
-        |status: &QueueStatus| labels(status).with("partition", status.key.partition.partition);
+    let of_partition = |it: &QueueStatus| labels(it).with("partition", it.key.partition.partition);
+    let all = || statuses.iter().map(|it| (of_partition(it), it.backlog.progress.stats));
     let name = "kafka_server_sharepartitionmetrics_inflightmessagecount";
-    let mut offsets = text.gauge(name, "Offsets from the start offset to the end of the delivered records");
-    for status in statuses {
-        let numbers = status.backlog.progress.stats;
-        offsets.sample(&of_partition(status), numbers.end - numbers.start);
-    }
+    text.gauge(name, "Offsets from the start offset to the end of the delivered records")
+        .samples(all().map(|(labels, stats)| (labels, stats.end - stats.start)));
     let name = "kafka_server_sharepartitionmetrics_inflightbatchcount";
-    let mut ranges = text.gauge(name, "Ranges in which the leader tracks these offsets");
-    for status in statuses {
-        ranges.sample(&of_partition(status), status.backlog.progress.stats.ranges);
-    }
+    text.gauge(name, "Ranges in which the leader tracks these offsets")
+        .samples(all().map(|(labels, stats)| (labels, stats.ranges)));
 }
 
 fn labels(status: &QueueStatus) -> Labels {

@@ -52,15 +52,18 @@ impl TopicRates {
         let (mut topics, all) = replicas.traffic();
         topics.retain(|_| detail >= Detail::Topic);
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        for (counter, help) in TopicCounter::ALL {
-            let name = format!("kafka_server_brokertopicmetrics_{counter:?}_total").to_lowercase();
-            let mut family = text.counter(&name, help);
-            family.value(all.get(*counter));
-            if BROKER_ONLY.contains(counter) {
-                continue;
-            }
-            for topic in topics.iter() {
-                family.sample(&Labels::new(&[("topic", &topic.name)]), topic.traffic.get(*counter));
+        // The names of Strimzi's metrics reporter double the series of each topic, so they are optional.
+        let reporters = replicas.config().layers.list("kafka.metrics.reporters");
+        let has_strimzi_names = reporters.iter().any(|class| class.starts_with("io.strimzi."));
+        for suffix in std::iter::once("").chain(has_strimzi_names.then_some("persec")) {
+            for (counter, help) in TopicCounter::ALL {
+                let name = format!("kafka_server_brokertopicmetrics_{counter:?}{suffix}_total");
+                let name = name.to_lowercase();
+                let mut family = text.counter(&name, help);
+                family.value(all.get(*counter));
+                if !BROKER_ONLY.contains(counter) {
+                    family.by("topic", topics.iter().map(|topic| (&topic.name, topic.traffic.get(*counter))));
+                }
             }
         }
         for (at, average) in AVERAGES.into_iter().enumerate() {

@@ -83,9 +83,7 @@ pub fn group_lags<'a>(
         let of_topic = group.topics.iter().filter(|(name, _)| name == topic);
         lags.extend(of_topic.map(|(_, lag)| (group.id.as_str(), *lag)));
     }
-    for share_partition in
-        reports.flat_map(|report| &report.queues).filter(|share_partition| share_partition.topic == topic)
-    {
+    for share_partition in reports.flat_map(|report| &report.queues).filter(|it| it.topic == topic) {
         *lags.entry(share_partition.group.as_str()).or_default() += share_partition.lag;
     }
     lags

@@ -107,15 +107,8 @@ impl GroupProgress {
                 offsets.as_ref().zip(next_offset).map(|(log, next)| log.end - next.clamp(log.start, log.end));
             let leader = leaders.get(&partition).copied().unwrap_or(-1);
             let lag = lag.or(after).or(offsets.as_ref().is_some_and(Range::is_empty).then_some(0));
-            Position {
-                partition,
-                leader,
-                next_offset,
-                offsets,
-                lag,
-                waiting_offset: None,
-                age: Age::default(),
-            }
+            let age = Age::default();
+            Position { partition, leader, next_offset, offsets, lag, waiting_offset: None, age }
         };
         let positions = offsets.into_iter().map(position).collect();
         Ok(Self::new(GroupLag { members: members.len(), ..listed }, members, positions))
@@ -210,25 +203,17 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>, Error
         "share" => client.share_group(&group.id).await.map(|group| {
             Vec::from_iter(group.members.iter().map(|it| {
                 let topics = it.assignment.topic_partitions.iter();
-                member(
-                    &it.member_id,
-                    &it.client_id,
-                    &it.client_host,
-                    topics.flat_map(|it| of_topic(&it.topic_name, &it.partitions)).collect(),
-                )
+                let partitions = topics.flat_map(|it| of_topic(&it.topic_name, &it.partitions)).collect();
+                member(&it.member_id, &it.client_id, &it.client_host, partitions)
             }))
         }),
         "streams" => client.streams_group(&group.id).await.map(|group| {
             Vec::from_iter(group.members.iter().map(|it| {
                 let mut partitions = Vec::new();
                 for tasks in &it.assignment.active_tasks {
-                    for subtopology in group
-                        .subtopologies
-                        .iter()
-                        .filter(|subtopology| subtopology.subtopology_id == tasks.subtopology_id)
-                    {
-                        let own =
-                            subtopology.repartition_source_topics.iter().map(|topic| topic.name.as_str());
+                    let id = &tasks.subtopology_id;
+                    for subtopology in group.subtopologies.iter().filter(|it| it.subtopology_id == *id) {
+                        let own = subtopology.repartition_source_topics.iter().map(|it| it.name.as_str());
                         let topics = subtopology.source_topics.iter().map(|name| name.as_str()).chain(own);
                         partitions.extend(topics.flat_map(|name| of_topic(name, &tasks.partitions)));
                     }
@@ -237,11 +222,8 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>, Error
             }))
         }),
         _ => client.consumer_group(&group.id).await.map(|group| {
-            group
-                .members
-                .into_iter()
-                .map(|it| member(&it.id, &it.client_id, &it.host, it.assignment))
-                .collect()
+            let members = group.members.into_iter();
+            members.map(|it| member(&it.id, &it.client_id, &it.host, it.assignment)).collect()
         }),
     };
     match described {

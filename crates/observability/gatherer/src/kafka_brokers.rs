@@ -38,11 +38,7 @@ pub fn add_kafka_brokers(snapshot: &mut ClusterSnapshot, cluster: &Cluster) {
     let brokers = &snapshot.brokers;
     snapshot.layout.get_or_insert_with(|| Report {
         states: cluster.topics.iter().map(|topic| state(cluster, brokers, topic)).collect(),
-        replica_counts: cluster
-            .loads()
-            .iter()
-            .map(|load| (load.broker, load.replicas, load.leaders))
-            .collect(),
+        replica_counts: cluster.loads().iter().map(|it| (it.broker, it.replicas, it.leaders)).collect(),
         has_throttle: cluster.has_own_throttle(),
         ..Report::default()
     });

@@ -8,7 +8,7 @@
 //!    that it coordinates and the share partitions that it leads. Also ask all brokers which nodes they can
 //!    reach.
 //! 3. Request the layout, which lists the abnormal partitions of all topics, from one broker.
-//! 4. Get the stored state of share partitions that no leader has reported.
+//! 4. Get the stored state of share partitions that no leader has reported, or that may have been reset.
 //! 5. Send probes, which ask each partition's leader for the next record at a group's offset, and for its
 //!    age.
 //! 6. Look up the transactional ids of blocking transactions, and count the dead letters of share groups.
@@ -78,11 +78,11 @@ pub fn gather<'a>(
             snapshot.layout = layout(client, &snapshot).await;
         }
         if sections & section::POSITIONS != 0 {
-            queues::add_stored(client, &mut snapshot, name.is_some()).await;
+            queues::add_stored(client, &mut snapshot).await;
             logs::add(client, &mut snapshot).await;
             // After an offset reset, a leader may still report the old start offset of a share partition. The
             // stored one then takes its place, and needs a new probe.
-            if name.is_some() && queues::drop_outdated(&mut snapshot) {
+            if queues::drop_outdated(&mut snapshot) {
                 logs::add(client, &mut snapshot).await;
             }
             logs::name_transactions(client, &mut snapshot).await;

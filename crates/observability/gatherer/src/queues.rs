@@ -16,15 +16,18 @@
 use std::collections::{HashMap, HashSet};
 
 use ottla_client::{
-    Client, OffsetSpec,
+    Client,
     dead_letters::{DeadLetterFilter, DeadLetters, ReadContext},
 };
-use ottla_diagnosis::{ClusterSnapshot, GroupIndex};
+use ottla_diagnosis::{ClusterSnapshot, GroupIndex, Position};
 use ottla_report::SharePartitionReport;
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::ErrorCode;
 use tokio::time::timeout;
 
-use crate::STEP_TIMEOUT;
+use crate::{
+    STEP_TIMEOUT,
+    contents::{leaders, ranges},
+};
 
 /// Maximum bytes read for one share group from a dead letter topic that several groups use. If there are
 /// more, the group's count remains an upper bound.
@@ -32,21 +35,21 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Adds the stored progress of share partitions that their leaders have not loaded.
 ///
-/// A leader can take up to a minute to notice an offset reset. The stored progress is therefore always
-/// queried if a single group was requested (`is_named`) and it has no members.
-pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, is_named: bool) {
+/// A leader can take up to a minute to notice an offset reset, so the stored progress is also queried for all
+/// groups without members. They come last, in case the time runs out.
+pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot) {
     let groups = GroupIndex::of(snapshot);
-    let may_be_reset = is_named && groups.listed().all(|group| group.members == 0);
-    let unloaded = groups.listed().filter(|group| group.is_share_group()).filter(|group| {
-        may_be_reset
-            || groups.positions(group).iter().any(|it| {
-                it.share_partition.is_none() && snapshot.reports.contains_key(&it.group_position.leader)
-            })
-    });
+    let is_unloaded = |it: &Position<'_>| {
+        it.share_partition.is_none() && snapshot.reports.contains_key(&it.group_position.leader)
+    };
+    let share_groups = groups.listed().filter(|group| group.is_share_group());
+    let (mut wanted, loaded): (Vec<_>, Vec<_>) =
+        share_groups.partition(|group| groups.positions(group).iter().any(is_unloaded));
+    wanted.extend(loaded.into_iter().filter(|group| group.members == 0));
     let mut stored = Vec::new();
     // A client has only one connection to coordinators, so the requests are sent one after another.
     let queries = async {
-        for group in unloaded {
+        for group in wanted {
             for (at, progress) in client.share_progress(&group.id).await.unwrap_or_default() {
                 stored.extend(progress.start_offset.zip(progress.lag).map(|(start, lag)| {
                     SharePartitionReport {
@@ -66,22 +69,17 @@ pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, 
 }
 
 /// Removes the leaders' reports on share partitions whose start offset differs from the stored one, which
-/// means that the leader has not noticed an offset reset yet. Returns true if it removed any. The snapshot
-/// must cover a single group, and nothing is removed if it has members, because only an empty group can be
-/// reset.
+/// means that the leader has not noticed an offset reset yet. Returns true if it removed any. Groups with
+/// members are skipped, because only an empty group can be reset.
 pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
-    if snapshot.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
-        return false;
-    }
-    let starts: HashMap<_, _> =
-        snapshot.stored_share_partitions.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
-    let is_outdated = |share_partition: &mut SharePartitionReport| {
-        let log = snapshot
-            .logs
-            .get(&share_partition.topic)
-            .and_then(|logs| logs.get(&(share_partition.partition, share_partition.start)));
-        let stored = starts.get(&(&*share_partition.topic, share_partition.partition));
-        stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != share_partition.start)
+    let groups = snapshot.reports.values().flat_map(|report| &report.groups);
+    let empty: HashSet<_> = groups.filter(|group| group.members == 0).map(|group| &group.id).collect();
+    let stored = snapshot.stored_share_partitions.iter().filter(|it| empty.contains(&it.group));
+    let starts: HashMap<_, _> = stored.map(|it| ((&*it.group, &*it.topic, it.partition), it.start)).collect();
+    let is_outdated = |it: &mut SharePartitionReport| {
+        let log = snapshot.logs.get(&it.topic).and_then(|logs| logs.get(&(it.partition, it.start)));
+        let stored = starts.get(&(&*it.group, &*it.topic, it.partition));
+        stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != it.start)
     };
     snapshot.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
@@ -139,27 +137,16 @@ async fn have_records(client: &Client, names: &[&str]) -> HashMap<String, bool> 
     // A topic that does not exist has no records, but the errors do not name their topics. Only if all errors
     // say that the topic does not exist can the failed topics be counted as empty. The code below overwrites
     // the entries of the existing topics.
-    if topics
-        .iter()
-        .filter_map(|it| it.as_ref().err())
-        .all(|it| it.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-    {
+    let mut errors = topics.iter().filter_map(|it| it.as_ref().err());
+    if errors.all(|it| it.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) {
         filled.extend(names.iter().map(|name| ((*name).to_owned(), false)));
     }
-    let mut leaders = Vec::new();
-    for topic in topics.into_iter().flatten() {
-        leaders.extend(
-            topic.partitions.iter().map(|it| (TopicPartition::new(&*topic.name, it.index), it.leader)),
-        );
-        filled.insert(topic.name, false);
-    }
-    let (starts, ends) = futures::join!(
-        client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST),
-        client.offsets_at(leaders, OffsetSpec::LATEST)
-    );
-    for (at, start) in starts {
-        match (start, ends.get(&at), filled.get_mut(&*at.topic)) {
-            (Ok(start), Some(Ok(end)), Some(has_records)) => *has_records |= start < *end,
+    filled.extend(topics.iter().flatten().map(|topic| (topic.name.clone(), false)));
+    let leaders = leaders(topics.iter().flatten());
+    let ranges = ranges(client, &leaders).await;
+    for at in leaders.keys() {
+        match (ranges.get(at), filled.get_mut(&*at.topic)) {
+            (Some(range), Some(has_records)) => *has_records |= !range.is_empty(),
             _ => _ = filled.remove(&*at.topic),
         }
     }

@@ -111,17 +111,18 @@ impl Partition {
             matched_end: 0,
             loss: None,
         };
-        partition.on_high_watermark_moved(high_watermark);
+        partition.set_high_watermark(high_watermark);
         partition
     }
 
     /// Replaces the producer state by one that was rebuilt from the log.
     pub fn set_producers(&mut self, producers: ProducerTable) {
         self.producers = producers.into();
-        self.on_high_watermark_moved(self.high_watermark);
+        self.set_high_watermark(self.high_watermark);
     }
 
-    fn on_high_watermark_moved(&mut self, high_watermark: Offset) {
+    fn set_high_watermark(&mut self, high_watermark: Offset) {
+        self.high_watermark = high_watermark;
         if let Some(producers) = self.producers.get_mut() {
             producers.on_high_watermark_moved(high_watermark);
         }
@@ -174,10 +175,8 @@ impl Partition {
     }
 
     fn has_open_transaction(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
-        let producer_state = self.producers.get().get(producer);
-        producer_state.is_some_and(|producer_state| {
-            producer_state.transaction_start().is_some() && producer_state.epoch() == epoch
-        })
+        let state = self.producers.get().get(producer);
+        state.is_some_and(|state| state.transaction_start().is_some() && state.epoch() == epoch)
     }
 
     /// True if the batch may be appended. As in Kafka, a transactional batch without a producer id needs no
@@ -259,7 +258,8 @@ impl Partition {
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
             Event::BecomePendingLeader { leader_epoch, recovering } => {
-                self.become_pending_leader(leader_epoch, recovering, out)
+                self.unclean |= recovering;
+                self.step_down(self.node, leader_epoch, out);
             }
             Event::BehindRemote(prefix) => self.on_behind_remote(prefix, out),
             Event::Lead(term) => self.become_leader(now, term, out),
@@ -271,7 +271,7 @@ impl Partition {
             }
             Event::Brokers(brokers) => {
                 if let State::Leader(leader) = &mut self.state {
-                    leader.set_brokers(brokers);
+                    leader.brokers = brokers;
                     self.publish_if_advanced(now, out);
                 }
             }
@@ -386,17 +386,22 @@ impl Partition {
         }
     }
 
-    fn become_follower(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
+    /// Takes the role of a follower, without looking at the log.
+    fn step_down(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
         out.resigned = self.leader().is_some();
         out.view_changed = true;
-        if self.role() != (Role::Follower { leader, leader_epoch }) {
-            self.begin_comparison(leader_epoch);
-        }
         self.state = State::Follower { leader, leader_epoch };
-        self.drop_unused_epoch(out);
         if let Some(verifications) = self.verifications.get_mut() {
             verifications.clear();
         }
+    }
+
+    fn become_follower(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
+        if self.role() != (Role::Follower { leader, leader_epoch }) {
+            self.begin_comparison(leader_epoch);
+        }
+        self.step_down(leader, leader_epoch, out);
+        self.drop_unused_epoch(out);
         if self.epochs.entries().is_empty() && self.log_end > self.high_watermark && !self.must_resync() {
             // Logs without epochs cannot be compared. Keep only the records that are known to be replicated.
             self.truncate_diverged(self.high_watermark, out);
@@ -427,8 +432,7 @@ impl Partition {
         let reached = high_watermark.clamp(self.local_start, self.log_end);
         // A follower's high watermark moves back only in a mirrored partition.
         if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_mirrored_again()) {
-            self.high_watermark = reached;
-            self.on_high_watermark_moved(reached);
+            self.set_high_watermark(reached);
             out.view_changed = true;
         }
         if log_start > self.log_start && log_start <= self.log_end {
@@ -493,17 +497,14 @@ impl Partition {
     /// and it does not advance while fewer replicas are in sync than `min.insync.replicas` (KIP-966).
     fn advance_high_watermark(&mut self, now: Millis) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        if leader.isr.len() < self.effective_min_isr(leader)
-            || (self.awaits_store && !leader.followers.is_empty())
-        {
+        if !self.has_min_isr() || (self.awaits_store && !leader.followers.is_empty()) {
             return false;
         }
         let reached = leader.replicated_to(self.complete_end(), now, self.settings.replica_lag_time_max_ms);
         if reached <= self.high_watermark {
             return false;
         }
-        self.high_watermark = reached;
-        self.on_high_watermark_moved(reached);
+        self.set_high_watermark(reached);
         true
     }
 }

@@ -17,7 +17,7 @@
 
 mod messages;
 
-use ottla_types::{LeaderEpoch, Millis, MirrorState, NodeId, Offset, ProducerId};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, MirrorState, NodeId, Offset, ProducerId};
 
 pub use self::messages::{
     BrokerRegistration, Brokers, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse, LeaderTerm,
@@ -137,7 +137,7 @@ pub(crate) struct Leader {
     /// records are synced before they are acknowledged, as if the leader were the only replica.
     pub(crate) awaited_sync: Option<Offset>,
     pub(crate) scrub: ScrubState,
-    brokers: Brokers,
+    pub(crate) brokers: Brokers,
     next_check: Millis,
 }
 
@@ -152,12 +152,11 @@ impl Leader {
         now: Millis,
         lag_max_ms: i64,
     ) -> Self {
-        let previous_state = |broker| previous?.followers.iter().find(|follower| follower.broker == broker);
         let others = term.replicas.iter().copied().filter(|broker| *broker != node);
         let followers = others
             .map(|broker| {
                 let in_sync = term.isr.contains(&broker);
-                let follower = previous_state(broker).map_or_else(
+                let follower = previous.and_then(|leader| leader.follower(broker)).map_or_else(
                     || RemoteReplica::new(broker, in_sync, now),
                     |follower| follower.reelected(in_sync, term_start, now),
                 );
@@ -203,30 +202,26 @@ impl Leader {
         self.awaited_sync = (term.awaits_sync && self.scrub != ScrubState::Awaited).then_some(log_end);
         self.followers.retain(|follower| term.replicas.contains(&follower.broker));
         for broker in term.replicas {
-            if broker != node && !self.followers.iter().any(|follower| follower.broker == broker) {
+            if broker != node && self.follower(broker).is_none() {
                 self.followers.push(RemoteReplica::new(broker, term.isr.contains(&broker), now));
             }
         }
-        self.followers
-            .iter_mut()
-            .for_each(|follower| follower.is_newcomer = term.catching_up_replicas.contains(&follower.broker));
+        for follower in &mut self.followers {
+            follower.is_newcomer = term.catching_up_replicas.contains(&follower.broker);
+            // The controller has removed this replica from the ISR, so the high watermark does not need to
+            // wait for it to rejoin.
+            if is_newer && self.isr.contains(&follower.broker) && !term.isr.contains(&follower.broker) {
+                follower.last_caught_up = LONG_AGO;
+            }
+        }
         if is_newer {
-            // The controller has removed these replicas from the ISR, so the high watermark does not need to
-            // wait for them to rejoin.
-            let has_left = |follower: &&mut RemoteReplica| {
-                self.isr.contains(&follower.broker) && !term.isr.contains(&follower.broker)
-            };
-            self.followers
-                .iter_mut()
-                .filter(has_left)
-                .for_each(|follower| follower.last_caught_up = LONG_AGO);
             self.isr = term.isr;
             self.pending = None;
         }
     }
 
-    pub(crate) fn set_brokers(&mut self, brokers: Brokers) {
-        self.brokers = brokers;
+    fn follower(&self, broker: NodeId) -> Option<&RemoteReplica> {
+        self.followers.iter().find(|follower| follower.broker == broker)
     }
 
     /// See [`Partition::needs_local_sync`](crate::Partition::needs_local_sync).
@@ -270,21 +265,24 @@ impl Leader {
             .map(|follower| follower.log_start)
     }
 
-    /// Checks whether the leader may record and answer a fetch.
-    pub(crate) fn check(&self, broker: NodeId, broker_epoch: i64) -> FollowerCheck {
-        if !self.followers.iter().any(|follower| follower.broker == broker) {
-            FollowerCheck::UnknownReplica
-        } else if self.brokers.is_stale(broker, broker_epoch) {
-            FollowerCheck::Stale
-        } else {
-            FollowerCheck::Accepted
+    /// See [`Partition::check_follower`](crate::Partition::check_follower).
+    pub(crate) fn check(
+        &self,
+        broker: NodeId,
+        broker_epoch: i64,
+        names_epoch: bool,
+    ) -> Result<(), ErrorCode> {
+        match self.follower(broker) {
+            Some(_) if !self.brokers.is_stale(broker, broker_epoch) => Ok(()),
+            None if names_epoch => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+            _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }
     }
 
     /// True if this leader has nothing new for the follower until the next append.
     pub(crate) fn is_follower_up_to_date(&self, broker: NodeId, leader_end: Offset) -> bool {
-        let has_all = |follower: &RemoteReplica| follower.broker == broker && follower.log_end == leader_end;
-        self.pending.is_none() && self.isr.contains(&broker) && self.followers.iter().any(has_all)
+        let has_all = self.follower(broker).is_some_and(|follower| follower.log_end == leader_end);
+        has_all && self.pending.is_none() && self.isr.contains(&broker)
     }
 
     /// Records a follower's fetch. Returns false if the fetch is ignored, because the broker has no replica,
@@ -311,7 +309,7 @@ impl Leader {
         if self.pending.is_some() || self.isr.contains(&broker) {
             return None;
         }
-        let follower = self.followers.iter().find(|follower| follower.broker == broker)?;
+        let follower = self.follower(broker)?;
         if follower.log_end < high_watermark
             || follower.log_end < self.term_start
             || !self.brokers.may_join(broker, follower.broker_epoch)
@@ -347,9 +345,16 @@ impl Leader {
     /// Returns the time until which the high watermark waits for the next fetch of a replica that is about to
     /// join the ISR. This needs a timeout, because the controller cannot end the wait after a network
     /// partition: the replica is not in an ISR from which it could be removed.
+    ///
+    /// A replica whose fetches are far apart gets up to half of `lag_max_ms`. That is the longest interval
+    /// with which it still [counts as caught up](RemoteReplica::is_caught_up) at its next fetch, as in Kafka.
     fn awaited_until(&self, follower: &RemoteReplica, lag_max_ms: i64) -> Option<Millis> {
         let may_be_awaited = follower.last_caught_up != LONG_AGO && !self.counts_as_in_sync(follower.broker);
-        may_be_awaited.then(|| follower.last_fetch.max(follower.last_caught_up).plus(lag_max_ms / 3))
+        may_be_awaited.then(|| {
+            let last_seen = follower.last_fetch.max(follower.last_caught_up);
+            let behind_ms = last_seen.since(follower.last_caught_up);
+            last_seen.plus((lag_max_ms / 3).saturating_add(behind_ms).min(lag_max_ms / 2))
+        })
     }
 
     /// Returns the time at which [`on_deadline`](Self::on_deadline) must be called. Returns `None` if there
@@ -381,26 +386,20 @@ impl Leader {
         if self.pending.is_some() {
             return None;
         }
-        let is_lagging = |broker: &NodeId| {
-            self.followers.iter().any(|follower| {
-                follower.broker == *broker && !follower.is_caught_up(leader_end, now, lag_max_ms)
-            })
-        };
-        let isr: Vec<_> = self.isr.iter().copied().filter(|broker| !is_lagging(broker)).collect();
+        let is_lagging = |follower: &RemoteReplica| !follower.is_caught_up(leader_end, now, lag_max_ms);
+        let mut isr = self.isr.clone();
+        isr.retain(|broker| !self.follower(*broker).is_some_and(is_lagging));
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
     /// Creates the proposal for `isr`, and records it as pending.
     fn propose(&mut self, isr: Vec<NodeId>) -> IsrProposal {
-        let epoch_of = |broker: &NodeId| {
-            let follower = self.followers.iter().find(|follower| follower.broker == *broker);
-            follower.and_then(|follower| follower.broker_epoch).unwrap_or(NO_BROKER_EPOCH)
-        };
+        let epoch_of = |broker: &NodeId| self.follower(*broker)?.broker_epoch;
         let proposal = IsrProposal {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             members_before: self.isr.len(),
-            broker_epochs: isr.iter().map(epoch_of).collect(),
+            broker_epochs: isr.iter().map(|broker| epoch_of(broker).unwrap_or(NO_BROKER_EPOCH)).collect(),
             isr,
         };
         self.pending = Some(Box::new(proposal.clone()));
@@ -447,12 +446,4 @@ impl Leader {
             }
         }
     }
-}
-
-/// Result of checking a follower's fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FollowerCheck {
-    Accepted,
-    UnknownReplica,
-    Stale,
 }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_metrics::Counter;
 use ottla_types::Clock;
 
 use crate::{
     ReplicaOptions, SharedConnectivity,
     log_dirs::{Dir, Dirs},
+    partition::remote::pending_leader::NewPendingLeaders,
     placement::{assignments::Assignments, moves::ReplicaMover},
     registry::ReplicaRegistry,
     replication::{
@@ -35,6 +37,9 @@ pub(crate) struct Components {
 
     /// Fetchers, which follow leaders.
     pub(crate) fetchers: Arc<FetcherManager>,
+    /// Number of replicas that were found with lost records.
+    pub(crate) losses: Arc<Counter>,
+    pub(crate) new_pending_leaders: Arc<NewPendingLeaders>,
 }
 
 impl Components {
@@ -42,22 +47,16 @@ impl Components {
         let registry = Arc::new(ReplicaRegistry::new(Arc::clone(&options.config), clock));
         let throttles = Arc::new(Throttles::new(&options.config.replication_throttle));
         let assignments = Arc::new(Assignments::new(Arc::clone(&registry)));
+        let metrics = &options.metrics;
         Self {
             dirs: Arc::new(Dirs::new(dirs, options.offline_dirs.clone())),
-
             connectivity: Arc::new(SharedConnectivity::new(Arc::clone(&registry))),
-            alter_partition: Arc::new(AlterPartitionManager::new(
-                Arc::clone(&registry),
-                Arc::clone(&options.metrics),
-            )),
+            alter_partition: Arc::new(AlterPartitionManager::new(Arc::clone(&registry), Arc::clone(metrics))),
             leaderless: Arc::new(LeaderlessPartitions::new(Arc::clone(&registry))),
             moves: Arc::new(ReplicaMover::new(Arc::clone(&registry), Arc::clone(&assignments))),
-
-            fetchers: Arc::new(FetcherManager::new(
-                Arc::clone(&registry),
-                Arc::clone(&throttles),
-                &options.metrics,
-            )),
+            fetchers: Arc::new(FetcherManager::new(Arc::clone(&registry), Arc::clone(&throttles), metrics)),
+            losses: Arc::default(),
+            new_pending_leaders: Arc::default(),
             registry,
             throttles,
             assignments,

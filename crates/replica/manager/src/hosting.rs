@@ -40,7 +40,6 @@ use std::{
 
 use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
-use ottla_metrics::Counter;
 use ottla_replica_core::{
     Brokers, Event, PartitionSettings,
     hosting::{RemovalReason, may_be_elected},
@@ -49,18 +48,18 @@ use ottla_storage::Log;
 use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
-    DiskState, HostedTopic, PendingLeader, Replica,
+    HostedTopic, PendingLeader, Replica,
     components::Components,
     log_dirs::{Dir, startup::LoadedLogs},
-    partition::{IneligibleReason, remote::pending_leader::NewPendingLeaders},
-    replication::fetcher::FollowedLeader,
+    partition::IneligibleReason,
     settings::{log_config, topic_settings},
 };
 
 /// Changes that are collected while an image is applied, and passed on once the registry reflects them.
 #[derive(Default)]
 struct PendingChanges {
-    following: Vec<(Arc<Replica>, FollowedLeader)>,
+    /// Partitions whose fetcher may change.
+    following: Vec<TopicPartitionId>,
     /// Leaders that propose an ISR change.
     proposing: Vec<TopicPartitionId>,
     /// Replicated partitions that have no leader.
@@ -98,9 +97,6 @@ pub(crate) struct Hosting {
     /// directory with the fewest.
     log_counts: Vec<usize>,
     changes: PendingChanges,
-    /// Number of replicas that were found with lost records.
-    losses: Arc<Counter>,
-    pub(crate) new_pending_leaders: Arc<NewPendingLeaders>,
     /// Topics that the metadata did not show as tiered at startup, although remote storage has a description
     /// of them. The metadata may be outdated, so their replicas are compared with remote storage before they
     /// lead.
@@ -122,17 +118,10 @@ impl Hosting {
             brokers: Brokers::default(),
             log_counts: Vec::new(),
             changes: PendingChanges::default(),
-            losses: Arc::default(),
-            new_pending_leaders: Arc::default(),
             untiered_with_remote_data: BTreeSet::new(),
             is_first_image: true,
             closed: false,
         }
-    }
-
-    /// Returns the counter of replicas that were found with lost records.
-    pub(crate) fn losses(&self) -> Arc<Counter> {
-        Arc::clone(&self.losses)
     }
 
     /// Returns the logs without a replica.
@@ -211,7 +200,7 @@ impl Hosting {
         unstored.iter().for_each(|replica| replica.location().dir.store_retry.retry_unless(false));
         proposing.into_iter().for_each(|id| self.components.alter_partition.propose(id));
         self.components.leaderless.add(leaderless);
-        pending_leaders.into_iter().for_each(|leader| self.new_pending_leaders.add(leader));
+        pending_leaders.into_iter().for_each(|leader| self.components.new_pending_leaders.add(leader));
         self.components.fetchers.follow_leaders(following);
     }
 
@@ -224,8 +213,22 @@ impl Hosting {
         let topics: HashSet<_> = refused.iter().map(|name| &name.topic).collect();
         let image = self.components.registry.image();
         // Each topic is passed as its own previous state, so that existing replicas stay unchanged.
+        let topics = topics.into_iter().filter_map(|name| image.topic(name));
+        self.host_topics(topics.map(|topic| (Some(topic), topic)));
+        self.components.registry.next_generation();
+        self.report_changes();
+    }
+
+    /// Applies the roles of a directory's incomplete replicas again, which repeats their failed salvages.
+    pub(crate) fn retry_salvages(&mut self, dir: &Dir) {
+        if self.closed {
+            return;
+        }
+        let mut topics = HashSet::new();
+        self.components.registry.each_in(dir, |it| topics.extend(it.view().has_loss.then_some(it.topic_id)));
+        let image = self.components.registry.image();
         self.host_topics(
-            topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)),
+            topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)),
         );
         self.components.registry.next_generation();
         self.report_changes();
@@ -249,9 +252,7 @@ impl Hosting {
             // Configuration changes were skipped during the hang, so apply the settings of all topics.
             self.apply_topic_configs(&image, &image, true);
             // Without a previous state, the role of every partition is applied again.
-            self.host_topics(
-                topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)),
-            );
+            self.host_topics(topics.into_iter().filter_map(|id| Some((None, image.topic_by_id(id)?))));
         });
         if is_healthy {
             tracing::info!(
@@ -270,13 +271,8 @@ impl Hosting {
         // replica (see `salvage_if_elected`).
         for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
             assignments.set_ineligible(&replica, IneligibleReason::Hang, false);
-            let view = replica.view();
-            if !view.is_leader && !view.is_pending_leader {
-                // The fetchers have stopped fetching these replicas during the hang.
-                self.changes
-                    .following
-                    .push((replica, FollowedLeader { leader: view.leader, leader_epoch: view.leader_epoch }));
-            }
+            // The fetchers have stopped fetching these replicas during the hang.
+            self.changes.following.push(replica.id());
         }
         registry.next_generation();
         self.report_changes();
@@ -317,9 +313,7 @@ impl Hosting {
         let mut counts = vec![0; dirs.opened().len()];
         if counts.len() > 1 {
             registry.each(|replica| counts[replica.location().dir.number] += 1);
-            let futures = moves.list().into_iter().filter_map(|replica| {
-                replica.with_unless(DiskState::Stalled, |state| state.future.clone())?
-            });
+            let futures = moves.list().into_iter().filter_map(|replica| replica.future_log());
             futures.for_each(|future| counts[future.dir.number] += 1);
         }
         self.log_counts = counts;
@@ -399,8 +393,8 @@ impl Hosting {
     fn apply_role(&mut self, replica: &Arc<Replica>, assigned: &Assigned, settings: &TopicConfig) {
         let before = replica.view();
         let leader_epoch = assigned.leader_epoch;
-        let leads = assigned.leader == self.components.registry.node;
         let node = self.components.registry.node;
+        let leads = assigned.leader == node;
         replica.with(|state| {
             state.is_adding_replica = assigned.adding_replicas_catching_up().any(|adding| adding == node);
             state.is_eligible = assigned.is_eligible(node);
@@ -430,8 +424,7 @@ impl Hosting {
         // idle partition does not notice the failure, and its fetches would bring the replica back into the
         // ISR.
         if has_new_role || replica.location().dir.is_offline() {
-            let leader = if leads { NO_LEADER } else { assigned.leader };
-            self.changes.following.push((Arc::clone(replica), FollowedLeader { leader, leader_epoch }));
+            self.changes.following.push(replica.id());
         }
     }
 

@@ -46,7 +46,7 @@ mod registry;
 mod replication;
 mod settings;
 
-pub use partition::append::{AppendOptions, AppendResult, FrameRef, ProduceRefusal};
+pub use partition::append::messages::{AppendOptions, AppendResult, FrameRef, ProduceRefusal};
 
 pub use broker_session::SharedConnectivity;
 pub use controller_client::ControllerClient;
@@ -77,5 +77,5 @@ pub use placement::describe::{DescribedDir, DescribedLog, DirStatus};
 pub use purgatory::long_poll::LongPoll;
 pub use purgatory::pending_ack::PendingAck;
 pub use registry::HostedTopic;
-pub use replication::fetcher::{LeaderConnection, LeaderConnector, LeaderRequestError, ReplicationContext};
+pub use replication::fetcher::{LeaderConnection, LeaderConnector, ReplicationContext};
 pub use replication::leaderless::WaitingReplica;

@@ -6,7 +6,7 @@ use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, ClientStateMemory, MemoryPool, StateCreator};
 use ottla_metadata::{Image, TopicsDelta};
-use ottla_metrics::{Counter, Metrics, Traffic};
+use ottla_metrics::{Metrics, Traffic};
 use ottla_records::validate::Inspector;
 use ottla_replica_core::{FollowerFetch, IsrProposal, IsrResponse, election::LogReport};
 use ottla_service::{Alarm, BackgroundThread};
@@ -31,10 +31,7 @@ use crate::{
         flusher,
         scheduler::DirScheduler,
     },
-    partition::{
-        delete_records,
-        remote::pending_leader::{NewPendingLeaders, PendingLeader},
-    },
+    partition::{delete_records, remote::pending_leader::PendingLeader},
     placement::describe::describe,
     settings::is_cordoned,
 };
@@ -51,8 +48,7 @@ pub struct ReplicaManager {
     watchdog: BackgroundThread,
     /// True if the broker found at startup that records which had been on disk are missing.
     started_with_loss: bool,
-    losses: Arc<Counter>,
-    new_pending_leaders: Arc<NewPendingLeaders>,
+
     cleaner: Arc<Cleaner>,
     state_memory: Arc<ClientStateMemory>,
     /// The monotonic time until which a schema registry on any broker has claimed `_schemas`.
@@ -72,23 +68,17 @@ impl ReplicaManager {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, StorageError> {
         let watchdog = BackgroundThread::default();
-        options.metrics.memory.add(
-            MemoryPool::ClientState.name(),
-            &options.state_memory,
-            ClientStateMemory::used,
-        );
+        let used = &options.metrics.memory;
+        used.add(MemoryPool::ClientState.name(), &options.state_memory, ClientStateMemory::used);
         let (dirs, logs) = startup::load(dirs, &options, &clock, &watchdog.alarm)?;
         let components = Components::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(components.clone(), logs)));
-        let losses = hosting.lock().losses();
-        let new_pending_leaders = Arc::clone(&hosting.lock().new_pending_leaders);
         let schedulers = |dir: &Arc<_>| {
             Arc::new(DirScheduler::new(&options, components.clone(), Arc::clone(dir), Arc::clone(&hosting)))
         };
         let schedulers = components.dirs.opened().iter().map(schedulers).collect();
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&components.registry), Arc::clone(&components.dirs)));
-        let used = &options.metrics.memory;
         used.add(MemoryPool::Compaction.name(), &cleaner, Cleaner::map_bytes);
         used.add(MemoryPool::TailCache.name(), &components.dirs, |dirs| {
             dirs.opened().iter().map(|dir| dir.storage.tail_bytes()).sum()
@@ -99,33 +89,24 @@ impl ReplicaManager {
             schedulers,
             watchdog,
             started_with_loss,
-            losses,
-            new_pending_leaders,
             cleaner,
             state_memory: options.state_memory,
             schemas_claimed_until: Mutex::default(),
         };
         manager.start_threads().map_err(|source| {
-            let path = manager
-                .components
-                .dirs
-                .opened()
-                .first()
-                .map(|dir| dir.path().to_path_buf())
-                .unwrap_or_default();
+            let first = manager.components.dirs.opened().first();
+            let path = first.map(|dir| dir.path().to_path_buf()).unwrap_or_default();
             StorageError::Io { op: "start the threads for".into(), path, source }
         })?;
         Ok(Arc::new(manager))
     }
 
     /// Returns the counters of the node.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.components.alter_partition.metrics
     }
 
     /// Returns the memory pool that producer state shares with the coordinators.
-    #[must_use]
     pub fn state_memory(&self) -> Arc<ClientStateMemory> {
         Arc::clone(&self.state_memory)
     }
@@ -189,25 +170,21 @@ impl ReplicaManager {
 
     /// True if synced records were missing at startup. The broker must then register as after an unclean
     /// shutdown, so that its replicas are not eligible to lead (KIP-966).
-    #[must_use]
     pub fn started_with_loss(&self) -> bool {
         self.started_with_loss
     }
 
     /// Returns the number of replicas that were found to have lost records since startup.
-    #[must_use]
     pub fn losses(&self) -> u64 {
-        self.losses.get()
+        self.components.losses.get()
     }
 
     /// Returns reports about the logs of replicated partitions without a leader, for the next heartbeat.
-    #[must_use]
     pub fn log_reports(&self) -> Vec<(TopicPartitionId, LogReport)> {
         self.components.leaderless.reports()
     }
 
     /// Describes the logs of [`log_reports`](Self::log_reports) for an operator.
-    #[must_use]
     pub fn leaderless_replicas(&self) -> Vec<crate::WaitingReplica> {
         self.components.leaderless.describe()
     }
@@ -220,7 +197,6 @@ impl ReplicaManager {
     /// True if this broker has a session with the controller, and may therefore run jobs that only one node
     /// may run. Once the session has expired, another broker may have taken them over. The only broker of a
     /// cluster needs no session.
-    #[must_use]
     pub fn has_session(&self) -> bool {
         self.components.connectivity.has_session()
     }
@@ -231,52 +207,44 @@ impl ReplicaManager {
     }
 
     /// True until the last [claim](Self::claim_schemas) expires.
-    #[must_use]
     pub fn are_schemas_claimed(&self) -> bool {
         self.components.registry.clock.ticks() < *self.schemas_claimed_until.lock()
     }
 
     /// True if this broker has fenced itself because it is isolated from the cluster, and sends its clients
     /// to other brokers (ADR 0048).
-    #[must_use]
     pub fn is_self_fenced(&self) -> bool {
         self.components.connectivity.is_self_fenced()
     }
 
     /// Returns the state behind [`has_session`](Self::has_session) and
     /// [`is_self_fenced`](Self::is_self_fenced).
-    #[must_use]
     pub fn connectivity(&self) -> &SharedConnectivity {
         &self.components.connectivity
     }
 
     /// Returns each broker that this one follows, with the monotonic time of its last Fetch response.
-    #[must_use]
     pub fn leader_responses(&self) -> HashMap<NodeId, Millis> {
         self.components.fetchers.leader_responses()
     }
 
     /// Returns the state of the log cleaner.
-    #[must_use]
     pub fn cleaner_status(&self) -> CleanerStatus {
         self.cleaner.status()
     }
 
     /// Returns this broker's id.
-    #[must_use]
     pub fn node(&self) -> NodeId {
         self.components.registry.node
     }
 
     /// Returns the newest image. If [`topic`](Self::topic) has found nothing, this image shows why, because
     /// an image is stored before the hosted topics are updated to match it.
-    #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.components.registry.image()
     }
 
     /// Returns the configuration that came with the newest image.
-    #[must_use]
     pub fn config(&self) -> Arc<BrokerConfig> {
         Arc::clone(&self.components.registry.config())
     }
@@ -313,7 +281,7 @@ impl ReplicaManager {
     /// Waits for new pending leaders: elected replicas whose logs may be behind remote storage. Only one task
     /// may wait.
     pub async fn new_pending_leaders(&self) -> Vec<PendingLeader> {
-        self.new_pending_leaders.take().await
+        self.components.new_pending_leaders.take().await
     }
 
     /// Lets a pending leader start serving, unless its leader epoch is over or its disk hangs. May block on
@@ -323,31 +291,26 @@ impl ReplicaManager {
     }
 
     /// Finds a topic by name, if this broker has replicas of it.
-    #[must_use]
     pub fn topic(&self, name: &str) -> Option<Arc<HostedTopic>> {
         self.components.registry.topic(name)
     }
 
     /// Finds a topic by id, if this broker has replicas of it.
-    #[must_use]
     pub fn topic_by_id(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
         self.components.registry.topic_by_id(id)
     }
 
     /// Finds a replica by topic name and partition number.
-    #[must_use]
     pub fn by_name(&self, name: &TopicPartition) -> Option<Arc<Replica>> {
         self.components.registry.by_name(name)
     }
 
     /// Finds a replica by topic id and partition number.
-    #[must_use]
     pub fn by_id(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         self.components.registry.by_id(id)
     }
 
     /// Returns all topics with replicas on this broker, and the total traffic of all topics since startup.
-    #[must_use]
     pub fn traffic(&self) -> (Vec<Arc<HostedTopic>>, Traffic) {
         self.components.registry.traffic()
     }
@@ -359,7 +322,6 @@ impl ReplicaManager {
 
     /// Returns a counter of the changes that the views of the replicas do not show, such as a failed log
     /// directory. When it changes, fetch sessions check all their partitions.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.components.registry.generation()
     }
@@ -396,7 +358,7 @@ impl ReplicaManager {
         if options.acks == 1 && self.components.connectivity.awaits_metadata() {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
-        let result = replica.append(records, options, client, inspector);
+        let result = replica.append(records, options, client, None, inspector);
         // A postponed batch is counted at its next attempt.
         if !result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED) {
             replica.count_append(records.len(), &result);
@@ -459,7 +421,6 @@ impl ReplicaManager {
 
     /// Returns the interval in ms between checks of all partitions of a follower's fetch session. Without
     /// these checks, followers of an idle partition would leave the ISR at its next record.
-    #[must_use]
     pub fn full_check_interval_ms(&self) -> i64 {
         (self.components.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_FULL_CHECK_INTERVAL_MS)
     }
@@ -467,7 +428,6 @@ impl ReplicaManager {
     /// True if a follower must not be sent records of this partition for now, because the partition is
     /// throttled, the follower is not in sync, and this broker has exceeded its leader replication quota
     /// (KIP-73).
-    #[must_use]
     pub fn is_throttled(&self, replica: &Replica, follower: NodeId) -> bool {
         self.is_leader_throttled(replica)
             && self.components.throttles.leader.is_exceeded(self.components.registry.clock.ticks())
@@ -486,59 +446,50 @@ impl ReplicaManager {
     }
 
     /// Returns the largest lag of a follower on this broker behind its leader's high watermark, in records.
-    #[must_use]
     pub fn max_lag(&self) -> i64 {
         self.components.fetchers.max_lag()
     }
 
     /// Returns the number of offline log directories: those that could not be opened, and those that have
     /// failed since.
-    #[must_use]
     pub fn failed_dirs(&self) -> usize {
         self.components.dirs.offline_count()
     }
 
     /// Watches the number of offline log directories. It changes only after their replicas are out of
     /// service.
-    #[must_use]
     pub fn watch_failed_dirs(&self) -> watch::Receiver<usize> {
         self.components.dirs.watch_failures()
     }
 
     /// True if the log directory with this path is offline.
-    #[must_use]
     pub fn is_dir_offline(&self, path: &Path) -> bool {
-        let is_online = self.components.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
-        !is_online
-            && self.components.dirs.by_path(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
+        let dirs = &self.components.dirs;
+        let is_online = dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
+        !is_online && dirs.by_path(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// True if the log directory with this path gets no new replicas (KIP-1066).
-    #[must_use]
     pub fn is_dir_cordoned(&self, path: &Path) -> bool {
         is_cordoned(&self.config(), path)
     }
 
     /// Returns the health of the online log directories, in the order of `log.dirs`.
-    #[must_use]
     pub fn dir_status(&self) -> Vec<DirStatus> {
         self.components.dirs.online().map(|dir| DirStatus::of(dir)).collect()
     }
 
     /// Returns the ids of the online log directories.
-    #[must_use]
     pub fn online_dir_ids(&self) -> Vec<Uuid> {
         self.components.dirs.ids(|dir| !dir.is_offline())
     }
 
     /// Returns the ids of the log directories that have failed since startup.
-    #[must_use]
     pub fn offline_dir_ids(&self) -> Vec<Uuid> {
         self.components.dirs.ids(|dir| dir.is_offline())
     }
 
     /// Returns the ids of the log directories that get no new replicas (KIP-1066).
-    #[must_use]
     pub fn cordoned_dir_ids(&self) -> Vec<Uuid> {
         let config = self.components.registry.config();
         self.components.dirs.ids(|dir| is_cordoned(&config, dir.path()))
@@ -550,7 +501,6 @@ impl ReplicaManager {
     }
 
     /// Describes the online log directories, in the order of `log.dirs`. `filter` selects the partitions.
-    #[must_use]
     pub fn describe_dirs(&self, filter: impl Fn(&TopicPartition) -> bool) -> Vec<DescribedDir> {
         describe(&self.components.dirs, &self.components.registry, filter)
     }
@@ -606,10 +556,8 @@ impl ReplicaManager {
 
     /// Syncs the logs that are due, as the flusher's thread does.
     pub fn flush_logs(&self) {
-        self.components
-            .dirs
-            .online()
-            .for_each(|dir| flusher::flush(dir, &self.components.registry, &|| false));
+        let Components { dirs, registry, .. } = &self.components;
+        dirs.online().for_each(|dir| flusher::flush(dir, registry, &|| false));
     }
 
     /// Writes all checkpoints now, including Kafka's checkpoint files.

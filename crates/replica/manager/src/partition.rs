@@ -64,7 +64,7 @@ use ottla_types::{
 };
 use parking_lot::Mutex;
 
-pub(crate) use self::{locks::Locked, wakeup::Wakeup};
+pub(crate) use self::locks::Locked;
 use self::{remote::RemoteHandle, wakeup::Waiters};
 use crate::{
     DiskState,
@@ -256,7 +256,6 @@ impl Replica {
     }
 
     /// Returns the state of the log's disk.
-    #[must_use]
     pub fn disk_state(&self) -> DiskState {
         self.location().dir.activity.state()
     }
@@ -275,27 +274,26 @@ impl Replica {
     /// Requests the repair of all known corruption in the log.
     pub(crate) fn report_corruption(&self) {
         let location = self.location();
-        location
-            .reader
-            .corruption()
-            .iter()
-            .for_each(|corruption| location.dir.report_failed_read(self.id(), corruption.segment));
+        for corruption in location.reader.corruption() {
+            location.dir.report_failed_read(self.id(), corruption.segment);
+        }
     }
 
     /// Runs an operation on the log's disk, and [handles](Self::handle_storage_error) its error.
     #[must_use]
     pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
-        self.location()
-            .dir
-            .activity
-            .run_write(work)
-            .inspect_err(|error| self.handle_storage_error(error))
-            .ok()
+        let result = self.location().dir.activity.run_write(work);
+        result.inspect_err(|error| self.handle_storage_error(error)).ok()
     }
 
     /// Returns the current location of the log.
     pub(crate) fn location(&self) -> Guard<Arc<LogLocation>> {
         self.location.load()
+    }
+
+    /// Returns the copy that will replace the log. `None` also if a stalled disk keeps the replica locked.
+    pub(crate) fn future_log(&self) -> Option<Arc<FutureLog>> {
+        self.with_unless(DiskState::Stalled, |state| state.future.clone())?
     }
 
     /// Changes the location of the log. The caller holds the lock.
@@ -311,7 +309,6 @@ impl Replica {
     }
 
     /// True if the log's directory has failed or its disk hangs.
-    #[must_use]
     pub fn is_offline(&self) -> bool {
         let dir = &self.location().dir;
         dir.is_offline() || dir.hangs()
@@ -319,7 +316,6 @@ impl Replica {
 
     /// True if this replica leads, its disk hangs, and an error would not help producers, because they have
     /// nowhere else to write. Their batches should then wait for the disk.
-    #[must_use]
     pub fn awaits_disk(&self) -> bool {
         let dir = &self.location().dir;
         let is_paused =
@@ -328,7 +324,6 @@ impl Replica {
     }
 
     /// True if the replica has lost records that were on disk, and has not fetched them again yet.
-    #[must_use]
     pub fn has_lost_records(&self) -> bool {
         self.view().has_loss
     }
@@ -344,11 +339,8 @@ impl Replica {
     /// Returns the directory id to report to the controller for this replica, which is a special id while the
     /// replica is ineligible.
     pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
-        let is_ineligible = self.is_ineligible();
-        self.location()
-            .dir
-            .id()
-            .map(|own| if is_ineligible { ottla_metadata::directory::INELIGIBLE } else { own })
+        let own = self.location().dir.id()?;
+        Some(if self.is_ineligible() { ottla_metadata::directory::INELIGIBLE } else { own })
     }
 
     /// True if this broker still holds the replica and can read its log.
@@ -414,43 +406,36 @@ impl Replica {
     }
 
     /// Returns topic name and partition number.
-    #[must_use]
     pub fn name(&self) -> &TopicPartition {
         &self.name
     }
 
     /// Returns topic id and partition number.
-    #[must_use]
     pub fn id(&self) -> TopicPartitionId {
         TopicPartitionId { topic: self.topic_id, partition: self.name.partition }
     }
 
     /// Returns the published offsets and the leader.
-    #[must_use]
     pub fn view(&self) -> PartitionView {
         *self.view.lock()
     }
 
     /// Returns the topic's schema validation settings, if it has any.
-    #[must_use]
     pub fn schema_validation(&self) -> Option<Arc<ottla_config::SchemaValidation>> {
         self.settings.load().schema_validation.clone()
     }
 
     /// Returns the topic's settings.
-    #[must_use]
     pub fn settings(&self) -> Arc<TopicConfig> {
         self.settings.load_full()
     }
 
     /// Returns the size of all segments in bytes.
-    #[must_use]
     pub fn size(&self) -> u64 {
         self.location().reader.size()
     }
 
     /// Returns the number of segments.
-    #[must_use]
     pub fn segment_count(&self) -> usize {
         self.location().reader.segment_count()
     }
@@ -512,7 +497,6 @@ impl Replica {
     }
 
     /// Returns the in-sync followers, which consumers may read from (KIP-392). Empty on a follower.
-    #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
         self.peek_unless(DiskState::Stalled, |state| {
             let isr = state.partition.isr();
@@ -524,13 +508,11 @@ impl Replica {
 
     /// True if this follower is in sync and has all records, and no ISR change is pending. Another fetch from
     /// the same offset would then change nothing.
-    #[must_use]
     pub fn is_follower_caught_up(&self, broker: NodeId) -> bool {
         self.peek(|state| state.partition.is_follower_up_to_date(broker))
     }
 
     /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
-    #[must_use]
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
         self.peek(|state| state.partition.end_of_epoch(epoch))
     }
@@ -551,7 +533,6 @@ impl Replica {
     }
 
     /// Returns the state of the idempotent producers (DescribeProducers).
-    #[must_use]
     pub fn producers(&self) -> ProducerTable {
         self.with(|state| state.partition.producers().clone())
     }

@@ -11,7 +11,6 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::Partition;
 use ottla_storage::{Log, ReadError, StorageError};
 use ottla_storage_core::{BatchInfo, ProducerTable, TransactionEnd};
-use ottla_types::Offset;
 
 pub(crate) use self::memory::ProducerMemory;
 
@@ -22,11 +21,6 @@ pub(crate) const ABORTED_STEP: usize = 4096;
 /// Serializes a snapshot of a partition's producer state. Empty if there are no producers.
 pub(crate) fn snapshot_of(partition: &Partition) -> Bytes {
     snapshot(partition.producers())
-}
-
-/// Serializes a snapshot of the producer state before a new log start offset.
-pub(crate) fn snapshot_before(partition: &Partition, log_start: Offset) -> Bytes {
-    snapshot(&partition.producers().before(log_start))
 }
 
 pub(crate) fn snapshot(producers: &ProducerTable) -> Bytes {

@@ -131,6 +131,55 @@ fn child_is_elected_on_a_full_disk() {
     assert_eq!(replica.view().high_watermark, 2);
 }
 
+#[test]
+fn salvages_when_space_is_freed_on_a_small_disk() {
+    on_a_small_disk("child_salvages_on_a_full_disk");
+}
+
+/// Runs in the child process.
+#[test]
+fn child_salvages_on_a_full_disk() {
+    if std::env::var_os(CHILD).is_none() {
+        return;
+    }
+    let node = Node::new();
+    let manager = node.start();
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
+    let id = replica.id();
+    let elect = |leader| {
+        PartitionChangeRecord::default().with_topic_id(id.topic.0).with_partition_id(0).with_leader(leader)
+    };
+    // Each batch fills a segment.
+    set(&node, &manager, "internal.segment.bytes", "150000");
+    for _ in 0..3 {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(5_000, None, Some(&[7; 100_000]), &[]);
+        manager.append(&replica, &builder.build(), &ONE).expect("appended");
+    }
+    node.apply(&manager, elect(-1));
+    drop(replica);
+    manager.close(1).expect("closes");
+    node.kill(manager);
+    fs::remove_file(node.path().join("a-0/00000000000000000001.log")).expect("removes");
+
+    let manager = start(&node);
+    manager.halt();
+    let view = || manager.by_id(id).expect("hosted").view();
+    write_other_file(&node, u64::MAX);
+    let ineligible = vec![ottla_metadata::directory::INELIGIBLE; 2];
+    node.apply(&manager, elect(1).with_isr(Some(vec![1])).with_directories(Some(ineligible)));
+    let filled = || node.path().join("a-0/00000000000000000001.log").exists();
+    assert!(!view().is_leader && !filled());
+
+    // The next run frees the reserve. That is enough to fill the gap, but not to rewrite a segment.
+    manager.run_scheduled_jobs(Millis(1_000_000));
+    assert!(!view().is_leader && filled());
+
+    fs::remove_file(node.path().join("other")).expect("removes");
+    manager.run_scheduled_jobs(Millis(2_000_000));
+    assert_eq!((view().is_leader, view().log_end), (true, 3));
+}
+
 /// Flags the only log of a stopped node as having lost records. An election must clear that flag in the
 /// RocksDB store.
 fn lose_first_record(node: &Node) {

@@ -1,10 +1,8 @@
 //! Errors for resources that the client may not use.
 
 use ottla_metadata::ResourceType;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
 
-use crate::RequestContext;
+use crate::prelude::*;
 
 /// Returns an error with Kafka's text.
 pub(crate) fn denied(code: ErrorCode) -> ApiError {

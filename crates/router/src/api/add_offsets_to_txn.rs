@@ -5,29 +5,17 @@
 //!
 //! Versions: 2 may return PRODUCER_FENCED (KIP-588); 4 TRANSACTION_ABORTABLE.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    transactions::{AddPartitions, Transactions},
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicPartition};
+use ottla_coordinator_manager::transactions::{AddPartitions, Transactions};
+use ottla_types::{OFFSETS_TOPIC, TopicPartition};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::transactions::{error_for_client, producer},
+    coordinators::transactions::{error_for_client, knows_fenced, producer},
+    prelude::*,
 };
 
 pub(crate) struct AddOffsetsToTxn {
     pub(crate) groups: Arc<Coordinators>,
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
-}
-
-/// True if clients of this version know PRODUCER_FENCED.
-fn knows_fenced(version: i16) -> bool {
-    version >= 2
 }
 
 impl Handler for AddOffsetsToTxn {

@@ -6,29 +6,27 @@
 //! Versions: 2 may return PRODUCER_FENCED (KIP-588); 4 is for brokers, with several transactions; 5 may
 //! return TRANSACTION_ABORTABLE.
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::collections::HashSet;
 
 use ottla_codec::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId,
     add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction},
     add_partitions_to_txn_response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
     },
 };
 use ottla_coordinator_manager::{
-    Coordinators, Outcome, PendingResponse,
+    PendingResponse,
     transactions::{AddPartitions, Transactions, VerifyPartitions},
 };
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition, is_protected_topic};
+use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::pending::all,
-    coordinators::transactions::{error_for_client, producer},
+    coordinators::{
+        pending::all,
+        transactions::{error_for_client, knows_fenced, producer},
+    },
+    prelude::*,
     repeats::merge_repeats,
-    text::shared,
 };
 
 pub(crate) struct AddPartitionsToTxn {
@@ -70,11 +68,6 @@ impl AddPartitionsToTxn {
 
 fn is_for_brokers(version: i16) -> bool {
     version >= 4
-}
-
-/// True if clients of this version know PRODUCER_FENCED.
-fn knows_fenced(version: i16) -> bool {
-    version >= 2
 }
 
 fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {

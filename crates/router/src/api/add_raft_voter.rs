@@ -3,16 +3,11 @@
 //! Turns an observer of the metadata quorum into a voter. Version 1 can ask for a response before the change
 //! is committed.
 
-use std::ops::RangeInclusive;
+use ottla_raft::VoterChange;
 
-use ottla_codec::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
-use ottla_raft::{Voter, VoterChange};
-use ottla_types::ApiError;
-
-use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 use crate::{
+    prelude::*,
     quorum::voters::{Voters, endpoint, error_for_client},
-    text::message,
 };
 
 /// Serves the API on a controller.
@@ -21,14 +16,8 @@ pub(crate) struct AddRaftVoter(pub(crate) Voters);
 impl AddRaftVoter {
     fn change(&self, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.0.check_cluster(request.cluster_id.as_ref())?;
-        Voters::check_voter_id("Add", request.voter_id, request.voter_directory_id)?;
         let endpoints = request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port));
-        let voter = Voter {
-            id: request.voter_id,
-            directory_id: request.voter_directory_id,
-            endpoints: endpoints.collect(),
-        };
-        self.0.check_endpoints("Add", &voter)?;
+        let voter = self.0.voter("Add", request.voter_id, request.voter_directory_id, endpoints)?;
         let wait = request.ack_when_committed;
         Ok(VoterChange::Add { voter, wait, timeout_ms: request.timeout_ms.into() })
     }
@@ -37,7 +26,7 @@ impl AddRaftVoter {
 impl Handler for AddRaftVoter {
     type Request = AddRaftVoterRequest;
     type Response = AddRaftVoterResponse;
-    const VERSIONS: RangeInclusive<i16> = 0..=1;
+    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
@@ -53,6 +42,7 @@ impl Handler for AddRaftVoter {
 }
 
 impl ControllerRequest for AddRaftVoterRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=1;
     /// The voters are part of the Raft state, not of the metadata image.
     const CHANGES_METADATA: bool = false;
 

@@ -4,26 +4,14 @@
 //!
 //! Not implemented: host names in place of IP addresses.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::collections::BTreeMap;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        AlterClientQuotasRequest, AlterClientQuotasResponse,
-        alter_client_quotas_response::{EntityData, EntryData},
-    },
-};
-use ottla_security_core::acl::Operation;
-use ottla_types::ApiError;
+use ottla_codec::messages::alter_client_quotas_response::{EntityData, EntryData};
 
-use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController},
-    text::message,
-};
-
-pub(crate) type AlterClientQuotas = OnController<AlterClientQuotasRequest>;
+use crate::prelude::*;
 
 impl ControllerRequest for AlterClientQuotasRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=1;
     const REQUIRED_OPERATION: Operation = Operation::AlterConfigs;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AlterClientQuotasResponse {
@@ -40,8 +28,4 @@ impl ControllerRequest for AlterClientQuotasRequest {
         });
         AlterClientQuotasResponse::default().with_entries(refused.collect())
     }
-}
-
-impl CommandRequest for AlterClientQuotasRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=1;
 }

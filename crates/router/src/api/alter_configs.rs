@@ -3,32 +3,24 @@
 //! Replaces the whole configuration of a resource: keys that the request omits return to their defaults.
 //! Version 2 is flexible. As in Kafka, brokers check changes of broker resources before they forward them.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, alter_configs_request::AlterConfigsResource,
-    alter_configs_response::AlterConfigsResourceResponse,
+    alter_configs_request::AlterConfigsResource, alter_configs_response::AlterConfigsResourceResponse,
 };
-use ottla_metadata::Image;
-use ottla_security_core::acl::Operation;
-use ottla_types::ApiError;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config},
-    configs::broker_config::{BrokerConfigValidator, LocalResourceCounts},
-    configs::direct::{self, ConfigRequest},
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    configs::{
+        broker_config::{BrokerConfigValidator, LocalResourceCounts},
+        direct::{self, ConfigRequest},
+    },
+    controller_request::OnController,
     controllers::Forwarded,
-    text::message,
+    prelude::*,
     topics::topic_ref::take_refused,
 };
 
-/// Passes the request to this node's controller.
-pub(crate) type AlterConfigs = OnController<AlterConfigsRequest>;
-
 /// Serves the API on brokers. A broker refuses changes for other brokers.
-pub(crate) struct AlterConfigsOnBroker<H = Forwarded<AlterConfigs>> {
+pub(crate) struct AlterConfigsOnBroker<H = Forwarded<OnController<AlterConfigsRequest>>> {
     pub(crate) validator: BrokerConfigValidator,
     pub(crate) controller: H,
 }
@@ -42,8 +34,8 @@ where
     const VERSIONS: RangeInclusive<i16> = AlterConfigsRequest::SUPPORTED;
 
     /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -72,6 +64,8 @@ where
 }
 
 impl ControllerRequest for AlterConfigsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=2;
+
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<AlterConfigsResponse> {
         let refused = take_refused(&mut self.resources, |it| {
             check_config(ctx, Operation::AlterConfigs, it.resource_type, &it.resource_name)
@@ -98,10 +92,6 @@ impl ConfigRequest for AlterConfigsRequest {
             response
         })
     }
-}
-
-impl CommandRequest for AlterConfigsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=2;
 }
 
 fn refuse(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {

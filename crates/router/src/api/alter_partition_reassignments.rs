@@ -3,31 +3,25 @@
 //! Moves partitions to other brokers, or cancels such moves. Version 1 can forbid a change of the replication
 //! factor.
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
-
 use ottla_codec::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
 };
-use ottla_metadata::{Image, ImageCell};
-use ottla_types::{ApiError, millis};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    Authorization, Handler, RawRequest, Reply, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
+    controller_request::{OnController, PendingChange},
     controllers::Forwarded,
-    text::message,
+    prelude::*,
 };
 
 /// Maximum time that a response waits for leaders to sync their logs. After that, the reassignments continue
 /// in the background.
 const MAX_SYNC_WAIT: Duration = Duration::from_secs(5);
 
-pub(crate) type AlterPartitionReassignments = OnController<AlterPartitionReassignmentsRequest>;
-
 impl ControllerRequest for AlterPartitionReassignmentsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=1;
+
     fn refuse(&self, _: i16, error: &ApiError) -> AlterPartitionReassignmentsResponse {
         let partition = |partition: &ReassignablePartition| {
             ReassignablePartitionResponse::default()
@@ -53,26 +47,22 @@ impl ControllerRequest for AlterPartitionReassignmentsRequest {
     }
 }
 
-impl CommandRequest for AlterPartitionReassignmentsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=1;
-}
-
 /// Serves the API on a broker.
 ///
 /// Kafka removes replicas immediately if no records have to be copied, whereas Ottla first lets the leader
 /// sync its log to disk. The response waits for that, so that the client's next request sees the same state
 /// as on Kafka.
 pub(crate) struct OnBroker {
-    pub(crate) controller: Forwarded<AlterPartitionReassignments>,
+    pub(crate) controller: Forwarded<OnController<AlterPartitionReassignmentsRequest>>,
     pub(crate) image: Arc<ImageCell>,
 }
 
 impl Handler for OnBroker {
     type Request = AlterPartitionReassignmentsRequest;
     type Response = AlterPartitionReassignmentsResponse;
-    const VERSIONS: RangeInclusive<i16> = AlterPartitionReassignments::VERSIONS;
+    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
 
-    fn work(&self, request: RawRequest<'_>) -> ottla_net::WorkClass {
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
         self.controller.work(request)
     }
 

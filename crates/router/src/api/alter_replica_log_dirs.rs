@@ -4,20 +4,14 @@
 //! and DescribeLogDirs shows their progress. If a request names a partition in two directories, the last one
 //! wins.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName,
-        alter_replica_log_dirs_response::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
-    },
+use ottla_codec::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
-use ottla_replica_manager::ReplicaManager;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::TopicPartition;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct AlterReplicaLogDirs {
     pub(crate) replicas: Arc<ReplicaManager>,

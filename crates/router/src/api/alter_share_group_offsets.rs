@@ -2,7 +2,7 @@
 //!
 //! Sets the start offsets of a share group that has no members, and creates the group if it does not exist.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::collections::BTreeMap;
 
 use ottla_codec::messages::{
     AlterShareGroupOffsetsRequest as Request, AlterShareGroupOffsetsResponse as Response,
@@ -12,19 +12,16 @@ use ottla_codec::messages::{
     },
 };
 use ottla_coordinator_manager::groups::share::{AlterShareOffsets, StartOffsets};
-use ottla_metadata::Image;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_share_core::MAX_GROUP_ID_BYTES;
 use ottla_share_state::UNKNOWN_START;
-use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask_as_client,
         modern::{LARGE_GROUP_RESPONSES, ModernGroups, flatten},
     },
-    text::{explanation, shared},
+    prelude::*,
+    text::explanation,
 };
 
 pub(crate) struct AlterShareGroupOffsets(pub(crate) ModernGroups);

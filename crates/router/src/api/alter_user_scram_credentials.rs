@@ -2,27 +2,22 @@
 //!
 //! Adds, replaces and removes the SCRAM credentials of users.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::collections::BTreeSet;
 
-use ottla_codec::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
-};
-use ottla_types::ApiError;
+use ottla_codec::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 
 use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    prelude::*,
     revocations::{Results, Revocation},
-    text::message,
 };
 
-pub(crate) type AlterUserScramCredentials = OnController<AlterUserScramCredentialsRequest>;
-
 impl ControllerRequest for AlterUserScramCredentialsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=0;
+
     fn refuse(&self, _: i16, error: &ApiError) -> AlterUserScramCredentialsResponse {
         let deleted = self.deletions.iter().map(|one| &one.name);
         let users: BTreeSet<_> = deleted.chain(self.upsertions.iter().map(|one| &one.name)).collect();
-        let result = |user: &ottla_codec::StrBytes| {
+        let result = |user: &StrBytes| {
             AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())
                 .with_error_code(error.code.0)
@@ -30,10 +25,6 @@ impl ControllerRequest for AlterUserScramCredentialsRequest {
         };
         AlterUserScramCredentialsResponse::default().with_results(users.into_iter().map(result).collect())
     }
-}
-
-impl CommandRequest for AlterUserScramCredentialsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=0;
 }
 
 impl Revocation for AlterUserScramCredentialsRequest {

@@ -8,21 +8,15 @@
 //! with minimum level 0, which older versions omit; 5 checks the cluster and node that the client expects
 //! (KIP-1242).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::{
-    StrBytes, api,
-    messages::{
-        ApiVersionsRequest, ApiVersionsResponse,
-        api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
-    },
+    api,
+    messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
 };
-use ottla_metadata::{BrokerRegistration, FeatureRange, Image, ImageCell, ResourceType, feature};
+use ottla_metadata::{BrokerRegistration, FeatureRange, ResourceType, feature};
 use ottla_net::peer::SOURCE_PORT_TAG;
 use ottla_replica_manager::CONNECTIVITY_TAG;
-use ottla_types::{ErrorCode, NodeId};
 
-use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, SupportedApi, text::wire};
+use crate::{KRaftVersion, SupportedApi, prelude::*};
 
 /// Brokers test their connectivity with ApiVersions requests that carry padding in a tagged field. The
 /// response echoes padding of up to this many bytes (ADR 0048).

@@ -4,17 +4,10 @@
 //! shutdown. Versions: 1 adds failed log directories; 2 adds cordoned log directories, which get no new
 //! replicas.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_membership::controller::NodeRequest;
-use ottla_security_core::acl::Operation;
-use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
+use ottla_types::{WarnOnce, warn_once};
 
-use crate::{
-    Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, submit},
-};
+use crate::{BrokerConnections, controller_request::submit, prelude::*};
 
 pub(crate) struct BrokerHeartbeat {
     quorum: Arc<dyn Quorum>,
@@ -65,15 +58,12 @@ impl Handler for BrokerHeartbeat {
 }
 
 impl ControllerRequest for BrokerHeartbeatRequest {
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
     const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> BrokerHeartbeatResponse {
         BrokerHeartbeatResponse::default().with_error_code(error.code.0)
     }
-}
-
-impl CommandRequest for BrokerHeartbeatRequest {
-    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }
 
 /// True if the id is not registered, or if another process has registered with it.

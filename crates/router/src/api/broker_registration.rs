@@ -11,20 +11,11 @@
 //! - Its listeners have the same addresses as before.
 //! - The connection that carried the old process's last heartbeat is closed.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ottla_controller_core::{BrokerLossEvidence, Command, registration_refusal};
 use ottla_membership::controller::NodeRequest;
-use ottla_metadata::ImageCell;
-use ottla_security_core::acl::Operation;
-use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
-use crate::{
-    Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, submit},
-};
+use crate::{BrokerConnections, controller_request::submit, prelude::*};
 
 pub(crate) struct BrokerRegistration {
     pub(crate) quorum: Arc<dyn Quorum>,
@@ -79,15 +70,12 @@ impl Handler for BrokerRegistration {
 }
 
 impl ControllerRequest for BrokerRegistrationRequest {
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
     const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> BrokerRegistrationResponse {
         BrokerRegistrationResponse::default().with_error_code(error.code.0)
     }
-}
-
-impl CommandRequest for BrokerRegistrationRequest {
-    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
 }
 
 #[cfg(test)]

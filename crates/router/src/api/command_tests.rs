@@ -22,13 +22,8 @@ use uuid::Uuid;
 
 use crate::{
     Handler, Quorum, Reply,
-    api::{
-        alter_partition_reassignments::AlterPartitionReassignments, elect_leaders::ElectLeaders,
-        list_partition_reassignments::ListPartitionReassignments, remove_raft_voter::RemoveRaftVoter,
-        unregister_broker::UnregisterBroker, update_features::UpdateFeatures,
-    },
-};
-use crate::{
+    api::{remove_raft_voter::RemoveRaftVoter, update_features::UpdateFeatures},
+    controller_request::OnController,
     quorum::voters::Voters,
     testing::{FakeQuorum, answer as answer_of, ask, context},
 };
@@ -68,8 +63,13 @@ const ELSEWHERE: i16 = ErrorCode::NOT_CONTROLLER.0;
 async fn hands_elections_to_the_controller() {
     let request = ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(None);
     let answer = ElectLeadersResponse::default().with_error_code(5);
-    let (asked, answered, refused, elsewhere) =
-        both(ElectLeaders::new, 2, request.clone(), CommandResponse::ElectLeaders(answer.clone())).await;
+    let (asked, answered, refused, elsewhere) = both(
+        OnController::<ElectLeadersRequest>::new,
+        2,
+        request.clone(),
+        CommandResponse::ElectLeaders(answer.clone()),
+    )
+    .await;
     assert!(matches!(asked, Command::ElectLeaders(asked) if asked == request));
     assert_eq!((answered, refused.error_code, elsewhere), (answer, ELSEWHERE, true));
 }
@@ -85,7 +85,7 @@ async fn hands_reassignments_to_the_controller() {
         .with_topics(vec![topic]);
     let answer = AlterPartitionReassignmentsResponse::default().with_allow_replication_factor_change(false);
     let (asked, answered, refused, elsewhere) = both(
-        AlterPartitionReassignments::new,
+        OnController::<AlterPartitionReassignmentsRequest>::new,
         1,
         request.clone(),
         CommandResponse::AlterPartitionReassignments(answer.clone()),
@@ -104,7 +104,7 @@ async fn lists_reassignments_from_the_controller() {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
     let answer = ListPartitionReassignmentsResponse::default().with_throttle_time_ms(3);
     let (asked, answered, refused, elsewhere) = both(
-        ListPartitionReassignments::new,
+        OnController::<ListPartitionReassignmentsRequest>::new,
         0,
         request.clone(),
         CommandResponse::ListPartitionReassignments(answer.clone()),
@@ -129,9 +129,13 @@ async fn hands_feature_updates_to_the_controller() {
 async fn hands_unregistrations_to_the_controller() {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(7));
     let answer = UnregisterBrokerResponse::default().with_error_code(ErrorCode::BROKER_ID_NOT_REGISTERED.0);
-    let (asked, answered, refused, elsewhere) =
-        both(UnregisterBroker::new, 0, request.clone(), CommandResponse::UnregisterBroker(answer.clone()))
-            .await;
+    let (asked, answered, refused, elsewhere) = both(
+        OnController::<UnregisterBrokerRequest>::new,
+        0,
+        request.clone(),
+        CommandResponse::UnregisterBroker(answer.clone()),
+    )
+    .await;
     assert!(matches!(asked, Command::UnregisterBroker(asked) if asked == request));
     assert_eq!((answered, refused.error_code, elsewhere), (answer, ELSEWHERE, true));
 }

@@ -5,24 +5,19 @@
 //!
 //! Versions: 1 adds the protocol of each member (KIP-1099).
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response, TopicName,
+    ConsumerGroupDescribeRequest as Request, ConsumerGroupDescribeResponse as Response,
     consumer_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 use ottla_coordinator_manager::groups::{
     consumer::{Consumer, DescribeConsumerGroup, DescribedConsumerGroup},
     modern::MemberView,
 };
-use ottla_metadata::Image;
-use ottla_security_core::acl::Resource;
-use ottla_types::{ApiError, TopicPartitionId};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, check_described, grouped},
-    text::{message, wire, wire_option},
+    prelude::*,
+    text::wire_option,
 };
 
 /// Type of a member that uses JoinGroup and SyncGroup.

@@ -6,7 +6,7 @@
 //!
 //! Versions: 1 adds regular expressions, and the client must choose its member id (KIP-1082).
 
-use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeSet;
 
 use ottla_codec::messages::{
     ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
@@ -18,12 +18,9 @@ use ottla_coordinator_manager::groups::{
     modern::{CurrentAssignment, JOIN_EPOCH},
 };
 use ottla_net::blocking::ComputationLimiter;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 use regex_syntax::ast::parse::Parser;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask_as_client,
         modern::{
@@ -31,7 +28,7 @@ use crate::{
             member_heartbeat,
         },
     },
-    text::{message, shared, wire},
+    prelude::*,
 };
 
 /// Runs the compilation of regular expressions, which may take 30 ms each.

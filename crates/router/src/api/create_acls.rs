@@ -2,32 +2,27 @@
 //!
 //! Without an authorizer, the error is SECURITY_DISABLED. Version 3 adds the resource type of users.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::messages::{CreateAclsRequest, CreateAclsResponse, create_acls_response::AclCreationResult};
+use ottla_codec::messages::create_acls_response::AclCreationResult;
 use ottla_config::BrokerConfig;
-use ottla_types::ApiError;
 
 use crate::{
-    RequestContext,
     access::denied::without_authorizer,
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    prelude::*,
     revocations::{Results, Revocation},
-    text::{UNKNOWN_ACL_CODE, message},
+    text::UNKNOWN_ACL_CODE,
 };
 
 /// Wire value of the ACL permission type DENY.
 const DENY: i8 = 2;
 
-/// Serves the API on a controller.
-pub(crate) type CreateAcls = OnController<CreateAclsRequest>;
-
 impl ControllerRequest for CreateAclsRequest {
-    fn malformed(&self) -> Option<&'static str> {
+    const SUPPORTED: RangeInclusive<i16> = 1..=3;
+
+    fn check_on_arrival(&self, _: &RequestContext) -> Option<Reply<CreateAclsResponse>> {
         let has_unknown = self.creations.iter().any(|acl| {
             [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type].contains(&0)
         });
-        has_unknown.then_some(UNKNOWN_ACL_CODE)
+        has_unknown.then(|| Reply::Close(UNKNOWN_ACL_CODE.into()))
     }
 
     fn refuse(&self, _: i16, error: &ApiError) -> CreateAclsResponse {
@@ -35,10 +30,6 @@ impl ControllerRequest for CreateAclsRequest {
             AclCreationResult::default().with_error_code(error.code.0).with_error_message(message(error));
         CreateAclsResponse::default().with_results(vec![refused; self.creations.len()])
     }
-}
-
-impl CommandRequest for CreateAclsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 1..=3;
 
     fn precheck(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)

@@ -3,50 +3,42 @@
 //! Creates a token, with which others can authenticate as the client. Versions: 2 is flexible; 3 can create a
 //! token for another user.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::{
-    StrBytes,
-    messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse},
-    text::wire,
-};
-use ottla_security_core::{
-    Principal,
-    acl::{Operation, Resource},
-    token,
-};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::text::wire;
+use ottla_security_core::{Principal, token};
 
 use crate::{
-    RequestContext,
-    controller_request::ControllerRequest,
-    tokens::{NO_TIME, TokenRequest},
+    prelude::*,
+    tokens::{NO_TIME, NOT_ALLOWED, TokenRequest, may_use_tokens},
 };
 
 impl ControllerRequest for CreateDelegationTokenRequest {
+    const SUPPORTED: RangeInclusive<i16> = 1..=3;
+
+    fn check_on_arrival(&self, ctx: &RequestContext) -> Option<Reply<CreateDelegationTokenResponse>> {
+        let client = &ctx.principal;
+        let owner = token::owner(self, client);
+        let is_own = owner.as_str() == client.as_str();
+        let code = if !may_use_tokens(ctx) {
+            NOT_ALLOWED
+        } else if !is_own && !ctx.allows(Operation::CreateTokens, Resource::user(owner.as_str())) {
+            ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED
+        } else if !token::renewers_are_users(self) {
+            ErrorCode::INVALID_PRINCIPAL_TYPE
+        } else {
+            return None;
+        };
+        let refused = refused(&owner, code)
+            .with_token_requester_principal_type(wire(client.kind()))
+            .with_token_requester_principal_name(wire(client.name()));
+        Some(Reply::Now(Self::strip_for_version(refused, ctx.api_version)))
+    }
+
     fn refuse(&self, _: i16, error: &ApiError) -> CreateDelegationTokenResponse {
         refused(&Principal::anonymous(), error.code)
     }
 }
 
 impl TokenRequest for CreateDelegationTokenRequest {
-    const SUPPORTED: RangeInclusive<i16> = 1..=3;
-
-    fn refuse_client(&self, client: &Principal, code: ErrorCode) -> CreateDelegationTokenResponse {
-        refused(&token::owner(self, client), code)
-            .with_token_requester_principal_type(wire(client.kind()))
-            .with_token_requester_principal_name(wire(client.name()))
-    }
-
-    fn precheck(&self, ctx: &RequestContext) -> Option<ErrorCode> {
-        let owner = token::owner(self, &ctx.principal);
-        let is_own = owner.as_str() == ctx.principal.as_str();
-        if !is_own && !ctx.allows(Operation::CreateTokens, Resource::user(owner.as_str())) {
-            return Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED);
-        }
-        (!token::renewers_are_users(self)).then_some(ErrorCode::INVALID_PRINCIPAL_TYPE)
-    }
-
     fn strip_for_version(
         response: CreateDelegationTokenResponse,
         version: i16,

@@ -2,24 +2,16 @@
 //!
 //! Versions: 2 is flexible; 3 may return THROTTLING_QUOTA_EXCEEDED (KIP-599).
 
-use std::{ops::RangeInclusive, time::Duration};
-
 use ottla_codec::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, create_partitions_request::CreatePartitionsTopic,
-    create_partitions_response::CreatePartitionsTopicResult,
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, millis};
-
-use crate::{
-    Authorization, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController},
-    text::message,
+    create_partitions_request::CreatePartitionsTopic, create_partitions_response::CreatePartitionsTopicResult,
 };
 
-pub(crate) type CreatePartitions = OnController<CreatePartitionsRequest>;
+use crate::prelude::*;
 
 impl ControllerRequest for CreatePartitionsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=3;
+    const QUOTA_ERRORS_FROM: Option<i16> = Some(3);
+
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreatePartitionsResponse> {
         let version = ctx.api_version;
         let denied =
@@ -43,9 +35,4 @@ impl ControllerRequest for CreatePartitionsRequest {
     fn time_limit(&self) -> Option<Duration> {
         Some(millis(self.timeout_ms))
     }
-}
-
-impl CommandRequest for CreatePartitionsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=3;
-    const QUOTA_ERRORS_FROM: Option<i16> = Some(3);
 }

@@ -7,28 +7,20 @@
 //! replication factor and all effective configurations; 6 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 7
 //! returns the topic id. Encoding drops the fields that older versions lack.
 
-use std::{collections::HashSet, ops::RangeInclusive, time::Duration};
+use std::collections::HashSet;
 
 use ottla_codec::{
     Undelete,
-    messages::{
-        CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
-        create_topics_response::CreatableTopicResult,
-    },
+    messages::{create_topics_request::CreatableTopic, create_topics_response::CreatableTopicResult},
 };
 use ottla_membership::controller::NodeRequest;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, millis};
 
-use crate::{
-    Authorization, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController},
-    text::message,
-};
-
-pub(crate) type CreateTopics = OnController<CreateTopicsRequest>;
+use crate::prelude::*;
 
 impl ControllerRequest for CreateTopicsRequest {
+    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
+    const QUOTA_ERRORS_FROM: Option<i16> = Some(6);
+
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreateTopicsResponse> {
         // Undeleting a topic by its old id exposes its records under any name that the client chooses, so it
         // requires Alter on the cluster.
@@ -87,11 +79,6 @@ impl ControllerRequest for CreateTopicsRequest {
     fn time_limit(&self) -> Option<Duration> {
         Some(millis(self.timeout_ms))
     }
-}
-
-impl CommandRequest for CreateTopicsRequest {
-    const SUPPORTED: RangeInclusive<i16> = Self::SENT_VERSIONS;
-    const QUOTA_ERRORS_FROM: Option<i16> = Some(6);
 }
 
 #[cfg(test)]

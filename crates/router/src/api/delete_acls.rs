@@ -2,28 +2,22 @@
 //!
 //! Without an authorizer, the error is SECURITY_DISABLED. Version 3 adds the resource type of users.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::messages::{
-    DeleteAclsRequest, DeleteAclsResponse, delete_acls_response::DeleteAclsFilterResult,
-};
+use ottla_codec::messages::delete_acls_response::DeleteAclsFilterResult;
 use ottla_metadata::AclFilter;
-use ottla_types::ApiError;
 
 use crate::{
-    RequestContext,
     access::denied::without_authorizer,
-    controller_request::{CommandRequest, ControllerRequest, OnController},
+    prelude::*,
     revocations::{Results, Revocation},
-    text::{UNKNOWN_ACL_CODE, message},
+    text::UNKNOWN_ACL_CODE,
 };
 
-/// Serves the API on a controller.
-pub(crate) type DeleteAcls = OnController<DeleteAclsRequest>;
-
 impl ControllerRequest for DeleteAclsRequest {
-    fn malformed(&self) -> Option<&'static str> {
-        self.filters.iter().any(|filter| AclFilter::from(filter).is_malformed()).then_some(UNKNOWN_ACL_CODE)
+    const SUPPORTED: RangeInclusive<i16> = 1..=3;
+
+    fn check_on_arrival(&self, _: &RequestContext) -> Option<Reply<DeleteAclsResponse>> {
+        let has_unknown = self.filters.iter().any(|filter| AclFilter::from(filter).is_malformed());
+        has_unknown.then(|| Reply::Close(UNKNOWN_ACL_CODE.into()))
     }
 
     fn refuse(&self, _: i16, error: &ApiError) -> DeleteAclsResponse {
@@ -32,10 +26,6 @@ impl ControllerRequest for DeleteAclsRequest {
             .with_error_message(message(error));
         DeleteAclsResponse::default().with_filter_results(vec![refused; self.filters.len()])
     }
-}
-
-impl CommandRequest for DeleteAclsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 1..=3;
 
     fn precheck(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)

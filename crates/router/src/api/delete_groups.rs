@@ -5,19 +5,10 @@
 //!
 //! Versions: 3 adds an error message, which Kafka sets for streams groups only.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use ottla_codec::messages::delete_groups_response::DeletableGroupResult;
+use ottla_coordinator_manager::groups::DeleteGroup;
 
-use ottla_codec::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, GroupId, delete_groups_response::DeletableGroupResult,
-};
-use ottla_coordinator_manager::{Coordinators, Outcome, groups::DeleteGroup};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
-
-use crate::{
-    Authorization, Handler, Reply, RequestContext, coordinators::groups::ask_all, repeats::distinct,
-    text::shared,
-};
+use crate::{coordinators::groups::ask_all, prelude::*, repeats::distinct};
 
 pub(crate) struct DeleteGroups {
     pub(crate) coordinators: Arc<Coordinators>,

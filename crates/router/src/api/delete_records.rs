@@ -7,22 +7,22 @@
 //!
 //! Versions: 2 is flexible.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
 use ottla_codec::messages::{
-    DeleteRecordsRequest, DeleteRecordsResponse, TopicName,
     delete_records_request::DeleteRecordsPartition,
     delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
 };
-use ottla_replica_manager::{PendingAck, Replica, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Offset, is_protected_topic, millis};
+use ottla_replica_manager::{PendingAck, Replica};
+use ottla_types::{Offset, is_protected_topic};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     api::ottla_schemas::is_owned_by_registry,
-    topics::topic_key::TopicKey,
-    topics::topic_ref::{TopicRef, not_hosted_error},
+    prelude::*,
+    topics::{
+        topic_key::TopicKey,
+        topic_ref::{TopicRef, not_hosted_error},
+    },
 };
 
 /// Low watermark of a response with an error.

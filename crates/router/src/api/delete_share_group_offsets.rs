@@ -2,10 +2,7 @@
 //!
 //! Deletes a share group's state for the given topics. The group must have no members.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    ops::RangeInclusive,
-};
+use std::collections::{BTreeMap, HashSet};
 
 use ottla_codec::messages::{
     DeleteShareGroupOffsetsRequest as Request, DeleteShareGroupOffsetsResponse as Response,
@@ -13,17 +10,14 @@ use ottla_codec::messages::{
     delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Topic,
 };
 use ottla_coordinator_manager::groups::share::DeleteShareOffsets;
-use ottla_metadata::Image;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask,
         modern::{LARGE_GROUP_RESPONSES, ModernGroups, flatten},
     },
-    text::{explanation, shared},
+    prelude::*,
+    text::explanation,
 };
 
 pub(crate) struct DeleteShareGroupOffsets(pub(crate) ModernGroups);

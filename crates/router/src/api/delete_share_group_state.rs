@@ -2,17 +2,16 @@
 //!
 //! The group coordinator sends this request when an operator deletes a group or its offsets.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
     delete_share_group_state_request::PartitionData,
     delete_share_group_state_response::{DeleteStateResult, PartitionResult},
 };
 use ottla_share_state::{ShareKey, state::Delete};
-use ottla_types::ApiError;
 
-use crate::coordinators::share_states::{StateApi, state_messages};
+use crate::{
+    coordinators::share_states::{StateApi, state_messages},
+    prelude::*,
+};
 
 pub(crate) struct DeleteShareGroupState;
 

@@ -6,22 +6,10 @@
 //! Versions: 3 returns TOPIC_DELETION_DISABLED if `delete.topic.enable` is false, older ones INVALID_REQUEST;
 //! 5 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 6 names topics by name or id.
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
-
-use ottla_codec::messages::{
-    DeleteTopicsRequest, DeleteTopicsResponse, TopicName, delete_topics_response::DeletableTopicResult,
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, TopicId, millis};
+use ottla_codec::messages::delete_topics_response::DeletableTopicResult;
 use uuid::Uuid;
 
-use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext,
-    access::denied::denied,
-    controller_request::{CommandRequest, ControllerRequest, OnController},
-    text::{message, wire},
-};
+use crate::{access::denied::denied, controller_request::OnController, prelude::*};
 
 const UNKNOWN_NAME: &str = "This server does not host this topic-partition.";
 const UNKNOWN_ID: &str = "This server does not host this topic ID.";
@@ -129,6 +117,9 @@ fn has_deletion_disabled(version: i16) -> bool {
 }
 
 impl ControllerRequest for DeleteTopicsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 1..=6;
+    const QUOTA_ERRORS_FROM: Option<i16> = Some(5);
+
     fn refuse(&self, _: i16, error: &ApiError) -> DeleteTopicsResponse {
         let topics = self.topics.iter().map(|topic| failed(topic.name.as_ref(), topic.topic_id, error));
         let by_name = self.topic_names.iter().map(|name| failed(Some(name), Uuid::nil(), error));
@@ -138,11 +129,6 @@ impl ControllerRequest for DeleteTopicsRequest {
     fn time_limit(&self) -> Option<Duration> {
         Some(millis(self.timeout_ms))
     }
-}
-
-impl CommandRequest for DeleteTopicsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 1..=6;
-    const QUOTA_ERRORS_FROM: Option<i16> = Some(5);
 }
 
 #[cfg(test)]

@@ -3,17 +3,12 @@
 //! Every node answers from its own metadata. Without an authorizer, the error is SECURITY_DISABLED. Version 3
 //! adds the resource type of users.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
-use ottla_codec::messages::{
-    DescribeAclsRequest, DescribeAclsResponse,
-    describe_acls_response::{AclDescription, DescribeAclsResource},
-};
-use ottla_metadata::{AclFilter, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use ottla_metadata::AclFilter;
 
-use crate::{Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message};
+use crate::{access::denied::denied, prelude::*};
 
 pub(crate) struct DescribeAcls {
     pub(crate) image: Arc<ImageCell>,

@@ -4,22 +4,15 @@
 //! id or an IP address, and matches an exact name, the default entity, or any name. With `strict`, the entity
 //! must have no other components. Version 1 is flexible.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
 use ottla_codec::messages::{
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse,
     describe_client_quotas_request::ComponentData,
     describe_client_quotas_response::{EntityData, EntryData, ValueData},
 };
-use ottla_metadata::{ImageCell, QuotaEntity};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_metadata::QuotaEntity;
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    access::denied::denied,
-    text::{message, wire},
-};
+use crate::{access::denied::denied, prelude::*};
 
 pub(crate) struct DescribeClientQuotas {
     pub(crate) image: Arc<ImageCell>,

@@ -3,21 +3,11 @@
 //! Versions: 1 adds the endpoint type, which must be "brokers" on this listener; 2 can include fenced
 //! brokers. A controller's listener lists the controllers: see `controller::describe_cluster`.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, DescribeClusterRequest, DescribeClusterResponse,
-        describe_cluster_response::DescribeClusterBroker,
-    },
-};
-use ottla_metadata::ImageCell;
-use ottla_types::ErrorCode;
+use ottla_codec::messages::describe_cluster_response::DescribeClusterBroker;
+use ottla_metadata::Endpoint;
 
 use super::metadata::any_broker;
-use crate::{Authorization, Handler, Reply, RequestContext};
-use crate::{access::OMITTED, text::wire};
+use crate::{access::OMITTED, prelude::*};
 
 /// Endpoint type of a broker's listener.
 pub(crate) const BROKERS: i8 = 1;
@@ -45,31 +35,34 @@ impl Handler for DescribeCluster {
         let image = self.image.load();
         let listed = image.brokers.values().filter(|broker| !broker.fenced || request.include_fenced_brokers);
         let brokers = listed.filter_map(|broker| {
-            let endpoint = broker.listener(&ctx.listener)?;
-            let rack = broker.rack.as_deref().map(wire);
-            Some(
-                DescribeClusterBroker::default()
-                    .with_broker_id(BrokerId(broker.id))
-                    .with_host(wire(&endpoint.host))
-                    .with_port(endpoint.port.into())
-                    .with_rack(rack)
-                    .with_is_fenced(broker.fenced),
-            )
+            let node = node(broker.id, broker.listener(&ctx.listener)?);
+            Some(node.with_rack(broker.rack.as_deref().map(wire)).with_is_fenced(broker.fenced))
         });
-        let with_operations = request.include_cluster_authorized_operations;
-        Reply::Now(
-            DescribeClusterResponse::default()
-                .with_cluster_id(self.cluster_id.clone())
-                .with_controller_id(BrokerId(any_broker(&image, ctx)))
-                .with_brokers(brokers.collect())
-                .with_endpoint_type(BROKERS)
-                .with_cluster_authorized_operations(if with_operations {
-                    ctx.cluster_operations()
-                } else {
-                    OMITTED
-                }),
-        )
+        let described = response(ctx, &request, any_broker(&image, ctx), brokers.collect());
+        Reply::Now(described.with_cluster_id(self.cluster_id.clone()))
     }
+}
+
+/// Returns the entry of a broker or a controller, without a rack.
+pub(crate) fn node(id: NodeId, endpoint: &Endpoint) -> DescribeClusterBroker {
+    let node = DescribeClusterBroker::default().with_broker_id(BrokerId(id)).with_rack(None);
+    node.with_host(wire(&endpoint.host)).with_port(endpoint.port.into())
+}
+
+/// Returns the response to a request that [`refuse`] has accepted, without the cluster id.
+pub(crate) fn response(
+    ctx: &RequestContext,
+    request: &DescribeClusterRequest,
+    controller: NodeId,
+    nodes: Vec<DescribeClusterBroker>,
+) -> DescribeClusterResponse {
+    let operations =
+        if request.include_cluster_authorized_operations { ctx.cluster_operations() } else { OMITTED };
+    DescribeClusterResponse::default()
+        .with_controller_id(BrokerId(controller))
+        .with_brokers(nodes)
+        .with_endpoint_type(request.endpoint_type)
+        .with_cluster_authorized_operations(operations)
 }
 
 /// Returns an error response if the requested endpoint type differs from `listener_type`, the type of this

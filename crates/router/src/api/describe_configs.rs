@@ -7,20 +7,12 @@
 //! Versions: 3 adds the type and the documentation; 4 is flexible. Encoding drops the fields that older
 //! versions lack.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        DescribeConfigsRequest, DescribeConfigsResponse,
-        describe_configs_request::DescribeConfigsResource,
-        describe_configs_response::{
-            DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
-        },
+use ottla_codec::messages::{
+    describe_configs_request::DescribeConfigsResource,
+    describe_configs_response::{
+        DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
     },
 };
 use ottla_config::{
@@ -28,16 +20,11 @@ use ottla_config::{
     describe_client_metrics, describe_group, describe_topic,
 };
 use ottla_controller_core::check_topic_name;
-use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType};
-use ottla_security_core::acl::Operation;
-use ottla_types::{ApiError, ErrorCode, NodeId};
+use ottla_metadata::{ConfigResource, ConfigValues, ResourceType};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    access::denied::check_config,
-    configs::loggers::Loggers,
-    repeats::merge_repeats,
-    text::{MALFORMED, message},
+    access::denied::check_config, configs::loggers::Loggers, prelude::*, repeats::merge_repeats,
+    text::MALFORMED, topics::topic_ref::take_refused,
 };
 
 /// Types of resources with configurations.
@@ -119,22 +106,11 @@ impl Handler for DescribeConfigs {
     const VERSIONS: RangeInclusive<i16> = 1..=4;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        let mut refused = Vec::new();
-        request.resources.retain(|resource| {
-            let kind = resource.resource_type;
-            let name = &resource.resource_name;
-            let error = check_config(ctx, Operation::DescribeConfigs, kind, name).err();
-            refused.extend(error.as_ref().map(|error| {
-                DescribeConfigsResult::default()
-                    .with_resource_type(kind)
-                    .with_resource_name(name.clone())
-                    .with_error_code(error.code.0)
-                    .with_error_message(message(error))
-            }));
-            error.is_none()
+        let refused = take_refused(&mut request.resources, |it| {
+            check_config(ctx, Operation::DescribeConfigs, it.resource_type, &it.resource_name)
         });
         Authorization::without(refused, |response: &mut DescribeConfigsResponse, refused| {
-            response.results.extend(refused);
+            response.results.extend(refused.iter().map(|(it, error)| resource_result(it, error)));
         })
     }
 
@@ -151,22 +127,27 @@ impl Handler for DescribeConfigs {
         // Most resources have identical overrides, so cache their entries and share the strings.
         let mut described: HashMap<EntriesCacheKey<'_>, Vec<DescribeConfigsResourceResult>> = HashMap::new();
         let results = resources.iter().map(|resource| {
-            let result = DescribeConfigsResult::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone())
-                .with_error_message(Some(StrBytes::default()));
             let kind = unknown.unwrap_or(ResourceType(resource.resource_type));
             let name = resource.resource_name.as_str();
             if let Err(error) = self.check(&image, kind, name) {
-                return result.with_error_code(error.code.0).with_error_message(message(&error));
+                return resource_result(resource, &error);
             }
             let overrides: &ConfigValues = configs.get(&ConfigResource { kind, name: name.into() });
             let key = (kind, name.is_empty(), overrides);
             let entries = described.entry(key).or_insert_with(|| self.entries(key, &layers, &request));
-            result.with_configs(requested_entries(entries, resource))
+            resource_result(resource, &ApiError::new(ErrorCode::NONE, ""))
+                .with_configs(requested_entries(entries, resource))
         });
         Reply::Now(DescribeConfigsResponse::default().with_results(results.collect()))
     }
+}
+
+fn resource_result(resource: &DescribeConfigsResource, error: &ApiError) -> DescribeConfigsResult {
+    DescribeConfigsResult::default()
+        .with_resource_type(resource.resource_type)
+        .with_resource_name(resource.resource_name.clone())
+        .with_error_code(error.code.0)
+        .with_error_message(message(error))
 }
 
 /// Merges duplicate resources, so that a small request cannot cause a huge response. Brokers are compared by

@@ -3,25 +3,19 @@
 //! Lists delegation tokens with their HMACs, with which others can authenticate. Versions: 2 is flexible; 3
 //! names the client that requested a token.
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::collections::HashSet;
 
 use ottla_codec::{
     messages::{
-        DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
         describe_delegation_token_request::DescribeDelegationTokenOwner,
         describe_delegation_token_response::{DescribedDelegationToken, DescribedDelegationTokenRenewer},
     },
     persisted::metadata::DelegationTokenRecord,
     text::wire,
 };
-use ottla_metadata::ImageCell;
-use ottla_security_core::{
-    acl::{Operation, Resource},
-    token,
-};
-use ottla_types::ErrorCode;
+use ottla_security_core::token;
 
-use crate::{Authorization, Handler, Reply, RequestContext, tokens::may_use_tokens};
+use crate::{prelude::*, tokens::may_use_tokens};
 
 pub(crate) struct DescribeDelegationToken {
     image: Arc<ImageCell>,

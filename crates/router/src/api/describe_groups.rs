@@ -3,25 +3,11 @@
 //! Versions: 3 adds authorized operations (KIP-430); 4 adds instance ids; 6 returns an error for a group that
 //! does not exist or is not a classic group (KIP-1043). Older versions describe it as a dead group.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{
-    DescribeGroupsRequest, DescribeGroupsResponse, GroupId,
-    describe_groups_response::{DescribedGroup, DescribedGroupMember},
-};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{DescribeGroup, DescribedGroup as Group, DescribedMember as Member},
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use ottla_coordinator_manager::groups::{DescribeGroup, DescribedGroup as Group, DescribedMember as Member};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    access::OMITTED,
-    coordinators::groups::ask_all,
-    repeats::distinct,
-    text::{message, shared, wire, wire_option},
+    access::OMITTED, coordinators::groups::ask_all, prelude::*, repeats::distinct, text::wire_option,
 };
 
 pub(crate) struct DescribeGroups {

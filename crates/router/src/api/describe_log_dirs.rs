@@ -4,24 +4,15 @@
 //! moved there. Versions: 3 adds a top-level error, 4 the size of the volume, 5 whether the directory is
 //! cordoned.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
-        describe_log_dirs_response::{DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic},
-    },
+use ottla_codec::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use ottla_replica_manager::{DescribedDir, DescribedLog, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_replica_manager::{DescribedDir, DescribedLog};
+use ottla_types::TopicPartition;
 
-use crate::{Authorization, Handler, Reply, RequestContext, text::wire};
+use crate::prelude::*;
 
 pub(crate) struct DescribeLogDirs {
     replicas: Arc<ReplicaManager>,

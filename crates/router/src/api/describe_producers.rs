@@ -2,26 +2,16 @@
 //!
 //! Returns the idempotent producers of partitions. Every replica answers, not only the leader.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
 
 use ottla_codec::messages::{
-    DescribeProducersRequest, DescribeProducersResponse, ProducerId,
+    describe_producers_request::TopicRequest,
     describe_producers_response::{PartitionResponse, ProducerState as WireState, TopicResponse},
 };
 use ottla_controller_core::check_topic_name;
-use ottla_replica_manager::ReplicaManager;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_storage_core::ProducerState;
-use ottla_types::{ApiError, ErrorCode};
 
-use crate::{
-    Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message,
-    topics::topic_ref::not_hosted_error,
-};
+use crate::{access::denied::denied, prelude::*, topics::topic_ref::not_hosted_error};
 
 pub(crate) struct DescribeProducers {
     pub(crate) replicas: Arc<ReplicaManager>,
@@ -57,16 +47,7 @@ impl Handler for DescribeProducers {
         let taken = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(taken, |response: &mut DescribeProducersResponse, topics| {
             let error = denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-            let refused = |partition: &i32| {
-                PartitionResponse::default()
-                    .with_partition_index(*partition)
-                    .with_error_code(error.code.0)
-                    .with_error_message(message(&error))
-            };
-            response.topics.extend(topics.into_iter().map(|topic| {
-                let partitions = topic.partition_indexes.iter().map(refused).collect();
-                TopicResponse::default().with_name(topic.name).with_partitions(partitions)
-            }));
+            response.topics.extend(topics.iter().map(|topic| topic_response(topic, |_| Err(error.clone()))));
         })
     }
 
@@ -76,18 +57,24 @@ impl Handler for DescribeProducers {
         let topics = request.topics.into_iter().map(|mut topic| {
             let seen = seen.entry(topic.name.clone()).or_default();
             topic.partition_indexes.retain(|partition| seen.insert(*partition));
-            let partitions = topic.partition_indexes.iter().map(|partition| {
-                let described = PartitionResponse::default().with_partition_index(*partition);
-                match self.describe(&topic.name, *partition) {
-                    Ok(producers) => described.with_active_producers(producers),
-                    Err(error) => described.with_error_code(error.code.0).with_error_message(message(&error)),
-                }
-            });
-            let partitions = partitions.collect();
-            TopicResponse::default().with_name(topic.name).with_partitions(partitions)
+            topic_response(&topic, |partition| self.describe(&topic.name, partition))
         });
         Reply::Now(DescribeProducersResponse::default().with_topics(topics.collect()))
     }
+}
+
+fn topic_response(
+    topic: &TopicRequest,
+    describe: impl Fn(i32) -> Result<Vec<WireState>, ApiError>,
+) -> TopicResponse {
+    let partitions = topic.partition_indexes.iter().map(|partition| {
+        let described = PartitionResponse::default().with_partition_index(*partition);
+        match describe(*partition) {
+            Ok(producers) => described.with_active_producers(producers),
+            Err(error) => described.with_error_code(error.code.0).with_error_message(message(&error)),
+        }
+    });
+    TopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
 }
 
 fn wire_state(id: i64, state: &ProducerState) -> WireState {

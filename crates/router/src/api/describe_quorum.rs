@@ -10,26 +10,14 @@
 //! Versions: 1 adds the times of the last fetch and of the last caught-up fetch; 2 adds directory ids, error
 //! messages and the listeners of the voters.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
-        describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData},
-    },
+use ottla_codec::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use ottla_metadata::ImageCell;
 use ottla_raft::{QuorumView, ReplicaView, VoterEndpoint};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, Clock, ErrorCode, METADATA_TOPIC, NO_LEADER};
+use ottla_types::{Clock, METADATA_TOPIC, NO_LEADER};
 use uuid::Uuid;
 
-use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext,
-    controller_request::ControllerRequest,
-    text::{message, wire},
-};
+use crate::prelude::*;
 
 const NOT_LEADER: &str = "For requests intended only for the leader, this error indicates that the broker is not the \
                           current leader. For requests intended for any replica, this error indicates that the broker \
@@ -97,7 +85,7 @@ impl DescribeQuorum {
 impl Handler for DescribeQuorum {
     type Request = DescribeQuorumRequest;
     type Response = DescribeQuorumResponse;
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
@@ -120,6 +108,7 @@ impl Handler for DescribeQuorum {
 }
 
 impl ControllerRequest for DescribeQuorumRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=2;
     const REQUIRED_OPERATION: Operation = Operation::Describe;
     const CHANGES_METADATA: bool = false;
 

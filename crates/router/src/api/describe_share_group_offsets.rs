@@ -6,17 +6,11 @@
 //! Versions: 1 adds the lag (KIP-1226), which is the number of records at or after the start offset whose
 //! delivery is not complete.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use futures::future::join_all;
 use ottla_codec::messages::{
-    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response, GroupId,
-    TopicName,
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response,
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as NamedTopic,
     describe_share_group_offsets_response::{
         DescribeShareGroupOffsetsResponseGroup as Group,
@@ -28,17 +22,15 @@ use ottla_coordinator_manager::{
     PendingResponse, ShareStateClient,
     groups::share::{InitializedPartitions, StateTopic},
 };
-use ottla_metadata::Image;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_share_core::MAX_GROUP_ID_BYTES;
 use ottla_share_state::{ShareKey, StateSummary, UNKNOWN_START};
-use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
+use ottla_types::Offset;
 use tokio::time::Instant;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::modern::{LARGE_GROUP_RESPONSES, ModernGroups},
-    text::{explanation, shared, wire},
+    prelude::*,
+    text::explanation,
     topics::log_ends::{OffsetLookup, PartitionOffsets},
 };
 

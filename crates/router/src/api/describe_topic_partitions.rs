@@ -6,20 +6,14 @@
 //! The error is INVALID_REQUEST if the cursor's partition is negative, or if the request lists topics and the
 //! cursor's topic is not among them.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{
-    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
-    describe_topic_partitions_response::{
-        Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
-    },
+use ottla_codec::messages::describe_topic_partitions_response::{
+    Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use ottla_metadata::{Image, ImageCell, Partition, Topic};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, is_internal_topic};
+use ottla_metadata::{Partition, Topic};
+use ottla_types::is_internal_topic;
 
 use super::metadata;
-use crate::{Authorization, Handler, Reply, RequestContext, text::wire};
+use crate::prelude::*;
 
 pub(crate) struct DescribeTopicPartitions {
     pub(crate) image: Arc<ImageCell>,

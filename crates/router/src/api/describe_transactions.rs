@@ -3,25 +3,12 @@
 //! Returns the state of each transactional id from its coordinator. The response omits the topics that the
 //! client may not describe.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use ottla_codec::messages::describe_transactions_response::{TopicData, TransactionState};
+use ottla_coordinator_manager::transactions::{
+    DescribeTransaction, Transaction, Transactions, partitions_by_topic,
+};
 
-use ottla_codec::messages::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
-    describe_transactions_response::{TopicData, TransactionState},
-};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    transactions::{DescribeTransaction, Transaction, Transactions},
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicPartition};
-
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::pending::all,
-    repeats::distinct,
-    text::{shared, wire},
-};
+use crate::{coordinators::pending::all, prelude::*, repeats::distinct};
 
 pub(crate) struct DescribeTransactions {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
@@ -72,22 +59,15 @@ fn state(id: TransactionalId, outcome: Outcome<Option<Transaction>>) -> Transact
 }
 
 fn described(transaction: &Transaction) -> TransactionState {
-    let mut topics: Vec<TopicData> = Vec::new();
-    for TopicPartition { topic, partition } in &transaction.partitions {
-        match topics.last_mut().filter(|last| **last.topic == **topic) {
-            Some(last) => last.partitions.push(*partition),
-            None => topics.push(
-                TopicData::default().with_topic(TopicName(wire(topic))).with_partitions(vec![*partition]),
-            ),
-        }
-    }
+    let topics = partitions_by_topic(&transaction.partitions)
+        .map(|(name, indexes)| TopicData::default().with_topic(TopicName(name)).with_partitions(indexes));
     TransactionState::default()
         .with_transaction_state(wire(transaction.state.name()))
         .with_transaction_timeout_ms(transaction.timeout_ms)
         .with_transaction_start_time_ms(transaction.started_ms)
         .with_producer_id(ProducerId(transaction.producer_id))
         .with_producer_epoch(transaction.producer_epoch)
-        .with_topics(topics)
+        .with_topics(topics.collect())
 }
 
 #[cfg(test)]

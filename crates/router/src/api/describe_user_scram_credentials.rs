@@ -2,20 +2,14 @@
 //!
 //! Lists the SCRAM mechanisms of users, with the number of iterations. Never returns keys or salts.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-        describe_user_scram_credentials_response::{CredentialInfo, DescribeUserScramCredentialsResult},
-    },
+use ottla_codec::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use ottla_metadata::{ImageCell, Security};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_metadata::Security;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct DescribeUserScramCredentials {
     pub(crate) image: Arc<ImageCell>,

@@ -3,22 +3,13 @@
 //! Elects leaders for the named partitions, or for all partitions. A preferred election picks the preferred
 //! replica, and an unclean election any live replica. Version 1 adds unclean elections and a top-level error.
 
-use std::{ops::RangeInclusive, time::Duration};
+use ottla_codec::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 
-use ottla_codec::messages::{
-    ElectLeadersRequest, ElectLeadersResponse,
-    elect_leaders_response::{PartitionResult, ReplicaElectionResult},
-};
-use ottla_types::{ApiError, ErrorCode, millis};
-
-use crate::{
-    controller_request::{CommandRequest, ControllerRequest, OnController},
-    text::message,
-};
-
-pub(crate) type ElectLeaders = OnController<ElectLeadersRequest>;
+use crate::prelude::*;
 
 impl ControllerRequest for ElectLeadersRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=2;
+
     fn refuse(&self, version: i16, error: &ApiError) -> ElectLeadersResponse {
         let failed = |index: &i32| {
             PartitionResult::default()
@@ -43,10 +34,6 @@ impl ControllerRequest for ElectLeadersRequest {
     }
 }
 
-impl CommandRequest for ElectLeadersRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=2;
-}
-
 /// True if the version has a top-level error.
 fn has_top_level_error(version: i16) -> bool {
     version >= 1
@@ -59,6 +46,8 @@ mod tests {
         messages::{TopicName, elect_leaders_request::TopicPartitions},
     };
 
+    use crate::controller_request::OnController;
+
     use super::*;
     use crate::{
         Handler,
@@ -67,12 +56,12 @@ mod tests {
 
     #[tokio::test]
     async fn names_the_active_controller_when_it_is_another_one() {
-        let handler = ElectLeaders::new(FakeQuorum::new(false));
+        let handler = OnController::new(FakeQuorum::new(false));
         let topic = TopicPartitions::default().with_topic(TopicName("foo".into())).with_partitions(vec![0]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
         let text = "5468652061637469766520636f6e74726f6c6c6572206170706561727320746f206265206e6f646520312e";
         let answer = ask(&handler, 0, request.clone()).await;
-        assert!(ElectLeaders::says_not_controller(&answer));
+        assert!(OnController::<ElectLeadersRequest>::says_not_controller(&answer));
         assert_eq!(
             body(api::ELECT_LEADERS, 0, answer),
             format!("00000000000000010003666f6f00000001000000000029002b{text}")

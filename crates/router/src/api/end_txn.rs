@@ -3,27 +3,15 @@
 //! Versions: 2 may return PRODUCER_FENCED (KIP-588); 5 returns the producer's id and epoch for the next
 //! transaction (KIP-890).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    transactions::{EndTxn as End, ProducerResult, Transactions},
-};
-use ottla_security_core::acl::{Operation, Resource};
+use ottla_coordinator_manager::transactions::{EndTxn as End, ProducerResult, Transactions};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::transactions::{error_for_client, producer},
+    coordinators::transactions::{error_for_client, knows_fenced, producer},
+    prelude::*,
 };
 
 pub(crate) struct EndTxn {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
-}
-
-/// True if clients of this version know PRODUCER_FENCED.
-fn knows_fenced(version: i16) -> bool {
-    version >= 2
 }
 
 /// Returns the `transaction.version` that the client uses.

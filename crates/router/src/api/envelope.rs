@@ -14,26 +14,18 @@
 //!   Ottla's brokers sign all their envelopes.
 //! - The cluster has an unfenced Apache Kafka broker, because those do not sign.
 
-use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
+use std::net::IpAddr;
 
 use bytes::{Buf, Bytes, BytesMut};
-use ottla_codec::{
-    api, header,
-    messages::{EnvelopeRequest, EnvelopeResponse},
-};
-use ottla_metadata::ImageCell;
+use ottla_codec::{api, header};
 use ottla_net::{Frame, FramePart, NextRequest};
 use ottla_security_core::{
     Principal,
-    acl::{Operation, Resource},
     relay::{self, RelaySender},
 };
-use ottla_types::ErrorCode;
 use tracing::{debug, error, warn};
 
-use crate::{
-    Authorization, DispatchTable, Handler, Reply, RequestContext, erased::Encoded, quotas::QuotaMeter,
-};
+use crate::{DispatchTable, erased::Encoded, prelude::*, quotas::QuotaMeter};
 
 /// APIs that brokers forward.
 pub(crate) const FORWARDED: [i16; 21] = [
@@ -185,8 +177,8 @@ impl Handler for Envelope {
 
     /// Not `WorkClass::Long` even if the inner request is, because the connection carries the requests of
     /// many clients.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     /// Authorizes the forwarding broker. The inner request is authorized separately, as the original client.
@@ -275,7 +267,7 @@ mod tests {
     use ottla_types::{Clock, Millis};
 
     use super::*;
-    use crate::{api::create_topics::CreateTopics, handler::serve, table::ApiRegistration, testing};
+    use crate::{controller_request::OnController, handler::serve, table::ApiRegistration, testing};
 
     struct Services(Arc<testing::FakeQuorum>);
 
@@ -296,7 +288,8 @@ mod tests {
     fn node(inner_response: Result<CommandResponse, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
         let quorum = testing::FakeQuorum::new(true);
         quorum.answers.lock().push_back(inner_response);
-        let lines = vec![ApiRegistration::<Services>::new(|s| CreateTopics::new(s.0.clone()))];
+        let lines =
+            vec![ApiRegistration::<Services>::new(|s| OnController::<CreateTopicsRequest>::new(s.0.clone()))];
         (
             Envelope {
                 handlers: Arc::new(DispatchTable::of(lines, &Services(quorum.clone()))),

@@ -56,29 +56,26 @@ mod versions;
 #[cfg(test)]
 mod waiting_tests;
 
-use std::{sync::Arc, time::Duration};
-
-use ottla_codec::{StrBytes, messages::FetchRequest};
 use ottla_config::MemoryPool;
 use ottla_metrics::Metrics;
-use ottla_net::{WorkClass, blocking::block_in_place_if};
-use ottla_replica_manager::{FetchIsolation, LongPoll, ReplicaManager};
-use ottla_types::{ErrorCode, millis};
+use ottla_net::blocking::block_in_place_if;
+use ottla_replica_manager::{FetchIsolation, LongPoll};
 use tokio::time::Instant;
 
-pub(crate) use preferred::RACK_AWARE;
-use read::{PartitionRead, can_complete, is_loading, record_bytes, schedule_pauses};
-pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
-use request::{authorize_partitions, partitions, refuse_isolation};
-
 use crate::{
-    Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
+    Charge,
     fetch_session::{
         ChangeWatch, FetchPlan, FetchSessions, Mode, PartitionKey, PartitionRequest, SessionLimits,
         SessionRequest,
     },
+    prelude::*,
     topics::topic_ref::TopicRef,
 };
+use read::{PartitionRead, can_complete, is_loading, record_bytes, schedule_pauses};
+use request::{authorize_partitions, partitions, refuse_isolation};
+
+pub(crate) use preferred::RACK_AWARE;
+pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
 
 /// Maximum number of topics and partitions in a request that is served directly on a Tokio worker thread.
 /// Most partitions have no new records and are cheap to read.
@@ -166,7 +163,7 @@ impl Fetch {
 impl Handler for Fetch {
     type Request = FetchRequest;
     type Response = FetchReply;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
+    const VERSIONS: RangeInclusive<i16> = 4..=18;
 
     fn work(&self, request: RawRequest<'_>) -> WorkClass {
         request.work_by_entries(MAX_INLINE_PARTITIONS)

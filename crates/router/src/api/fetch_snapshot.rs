@@ -4,23 +4,20 @@
 //! position is before the start of the metadata log. Only the leader returns data. Version 1 adds the
 //! leader's address and the observer's directory id.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    FetchSnapshotRequest, FetchSnapshotResponse, TopicName, fetch_snapshot_request,
+    fetch_snapshot_request,
     fetch_snapshot_response::{
         LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as WireId, TopicSnapshot,
     },
 };
 use ottla_raft::SnapshotId;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, METADATA_TOPIC};
+use ottla_types::METADATA_TOPIC;
 use tracing::error;
 
-use crate::{Authorization, Handler, MetadataLogView, Reply, RequestContext};
 use crate::{
+    MetadataLogView,
+    prelude::*,
     quorum::quorum_leader::{QuorumLeader, check_leader},
-    text::wire,
 };
 
 /// Maximum size of a chunk in bytes. The observer fetches the remainder with further requests.

@@ -13,27 +13,13 @@
 //!
 //! Versions: 1 adds the type of the key; 4 several keys (KIP-699); 6 keys of share partitions (KIP-932).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, find_coordinator_response::Coordinator,
-    },
-};
-use ottla_metadata::{Image, ImageCell, Partition};
-use ottla_security_core::acl::{Operation, Resource};
+use ottla_codec::messages::find_coordinator_response::Coordinator;
+use ottla_metadata::Partition;
 use ottla_share_state::ShareKey;
-use ottla_types::{
-    ErrorCode, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_for_key,
-};
+use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_for_key};
 
 use super::metadata;
-use crate::{
-    Authorization, ControllerForwarder, Handler, PeerHealth, Reply, RequestContext,
-    access::denied::denied,
-    text::{MALFORMED, message, wire},
-};
+use crate::{ControllerForwarder, PeerHealth, access::denied::denied, prelude::*, text::MALFORMED};
 
 /// Key type of a group id.
 const GROUP: i8 = 0;

@@ -3,17 +3,12 @@
 //! Tells a client which metrics to push. The client's first request has no client instance id, so the
 //! response assigns one.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_client_metrics::Telemetry;
-use ottla_codec::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
-use ottla_metadata::ImageCell;
 use ottla_records::Codec;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     client::telemetry_client::{forget_at_close, with_client},
-    text::wire,
+    prelude::*,
 };
 
 /// Accepted compression codecs, in order of preference.
@@ -31,8 +26,8 @@ impl Handler for GetTelemetrySubscriptions {
 
     /// Clients interleave this request with their other requests, so it must not queue behind
     /// `WorkClass::Long` requests.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {

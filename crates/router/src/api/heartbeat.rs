@@ -2,14 +2,9 @@
 //!
 //! Versions: 3 adds static members (KIP-345).
 
-use std::{ops::RangeInclusive, sync::Arc};
+use ottla_coordinator_manager::groups;
 
-use ottla_codec::messages::{HeartbeatRequest, HeartbeatResponse};
-use ottla_coordinator_manager::{Coordinators, Outcome, groups};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
-
-use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
+use crate::{coordinators::groups::ask, prelude::*};
 
 pub(crate) struct Heartbeat {
     pub(crate) coordinators: Arc<Coordinators>,

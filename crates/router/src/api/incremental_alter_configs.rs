@@ -7,27 +7,22 @@
 //!
 //! Log levels are changed on the node that receives the request, and are not persisted.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_request::AlterConfigsResource,
     incremental_alter_configs_response::AlterConfigsResourceResponse,
 };
 use ottla_controller_core::{check_config_operations, writes_state};
-use ottla_metadata::{Image, ResourceType};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, NodeId};
+use ottla_metadata::ResourceType;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config, denied},
-    configs::broker_config::{BrokerConfigValidator, LocalResourceCounts},
-    configs::direct::{self, ConfigRequest, ControllerConfigs},
-    configs::loggers::Loggers,
-    controller_request::{CommandRequest, ControllerRequest},
+    configs::{
+        broker_config::{BrokerConfigValidator, LocalResourceCounts},
+        direct::{self, ConfigRequest, ControllerConfigs},
+        loggers::Loggers,
+    },
     handler::serve,
-    text::message,
+    prelude::*,
     topics::topic_ref::take_refused,
 };
 
@@ -109,8 +104,8 @@ where
     const VERSIONS: RangeInclusive<i16> = IncrementalAlterConfigsRequest::SUPPORTED;
 
     /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -146,6 +141,8 @@ where
 }
 
 impl ControllerRequest for IncrementalAlterConfigsRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=1;
+
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
         let refused = take_refused(&mut self.resources, |it| {
             // Ottla's nodes also use this API to store their internal state, which clients may not change.
@@ -177,10 +174,6 @@ impl ConfigRequest for IncrementalAlterConfigsRequest {
             response
         })
     }
-}
-
-impl CommandRequest for IncrementalAlterConfigsRequest {
-    const SUPPORTED: RangeInclusive<i16> = 0..=1;
 }
 
 fn resource_response(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {

@@ -6,19 +6,12 @@
 //! Versions: 3 adds the producer's id and epoch, to raise the epoch; 4 may return PRODUCER_FENCED, 5
 //! TRANSACTION_ABORTABLE.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    transactions::{self, ProducerIds, ProducerResult, Transactions},
-};
-use ottla_security_core::acl::{Operation, Resource, ResourceKind};
-use ottla_types::ErrorCode;
+use ottla_coordinator_manager::transactions::{self, ProducerIds, ProducerResult, Transactions};
+use ottla_security_core::acl::ResourceKind;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext, coordinators::producer_ids::ProducerIdBlocks,
-    coordinators::transactions::error_for_client, text::shared,
+    coordinators::{producer_ids::ProducerIdBlocks, transactions::error_for_client},
+    prelude::*,
 };
 
 pub(crate) struct InitProducerId {

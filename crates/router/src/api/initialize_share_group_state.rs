@@ -3,17 +3,16 @@
 //! The group coordinator sends this request before it assigns a partition, and when an operator changes
 //! offsets.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
     initialize_share_group_state_request::PartitionData,
     initialize_share_group_state_response::{InitializeStateResult, PartitionResult},
 };
 use ottla_share_state::{ShareKey, state::Initialize};
-use ottla_types::ApiError;
 
-use crate::coordinators::share_states::{StateApi, state_messages};
+use crate::{
+    coordinators::share_states::{StateApi, state_messages},
+    prelude::*,
+};
 
 pub(crate) struct InitializeShareGroupState;
 

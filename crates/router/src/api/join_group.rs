@@ -7,21 +7,13 @@
 //! id it gets (KIP-394); 5 adds static members (KIP-345); 7 adds the protocol type and allows a null
 //! protocol; 8 adds a reason, which is ignored; 9 adds `skip_assignment` (KIP-814).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{
-    JoinGroupRequest, JoinGroupResponse, join_group_response::JoinGroupResponseMember,
-};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{JoinGroup as Join, JoinResult, JoinedMember, Protocol},
-};
-use ottla_security_core::acl::{Operation, Resource};
+use ottla_codec::messages::join_group_response::JoinGroupResponseMember;
+use ottla_coordinator_manager::groups::{JoinGroup as Join, JoinResult, JoinedMember, Protocol};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::groups::ask_as_client,
-    text::{copy_bytes, shared, wire, wire_option},
+    prelude::*,
+    text::{copy_bytes, wire_option},
 };
 
 pub(crate) struct JoinGroup {

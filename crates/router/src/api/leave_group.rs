@@ -4,20 +4,10 @@
 //! older versions remove one member, and return its error as the top-level error; 5 adds a reason, which is
 //! ignored.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use ottla_codec::messages::leave_group_response::MemberResponse;
+use ottla_coordinator_manager::groups::{LeaveGroup as Leave, LeaveResult, LeavingMember, LeftMember};
 
-use ottla_codec::messages::{LeaveGroupRequest, LeaveGroupResponse, leave_group_response::MemberResponse};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{LeaveGroup as Leave, LeaveResult, LeavingMember, LeftMember},
-};
-use ottla_security_core::acl::{Operation, Resource};
-
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::ask,
-    text::{shared, wire, wire_option},
-};
+use crate::{coordinators::groups::ask, prelude::*, text::wire_option};
 
 pub(crate) struct LeaveGroup {
     pub(crate) coordinators: Arc<Coordinators>,

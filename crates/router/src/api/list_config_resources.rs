@@ -4,20 +4,10 @@
 //! metrics subscriptions are listed only if they have one. Versions: 0 lists client metrics subscriptions; 1
 //! adds the types to list, and lists all types if none is named.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use ottla_codec::messages::list_config_resources_response::ConfigResource;
+use ottla_metadata::ResourceType;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ListConfigResourcesRequest, ListConfigResourcesResponse,
-        list_config_resources_response::ConfigResource,
-    },
-};
-use ottla_metadata::{Image, ImageCell, ResourceType};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
-
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 /// Resource types of version 1, in the order of the response.
 const TYPES: [ResourceType; 5] = [

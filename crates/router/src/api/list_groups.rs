@@ -5,20 +5,14 @@
 //!
 //! Versions: 4 adds states, also as a filter (KIP-518); 5 adds types (KIP-848).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use futures::FutureExt;
-use ottla_codec::messages::{
-    GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup,
-};
+use ottla_codec::messages::list_groups_response::ListedGroup;
 use ottla_coordinator_manager::{
-    Coordinators, GroupListing,
+    GroupListing,
     groups::{ListGroups as Filter, ListedGroup as Listed},
 };
-use ottla_security_core::acl::{Operation, Resource};
 
-use crate::text::wire;
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct ListGroups {
     pub(crate) coordinators: Arc<Coordinators>,

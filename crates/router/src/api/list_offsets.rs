@@ -22,29 +22,21 @@
 mod memory;
 mod searches;
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::collections::HashSet;
 
 use ottla_codec::messages::{
-    ListOffsetsRequest, ListOffsetsResponse,
     list_offsets_request::ListOffsetsPartition,
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
 use ottla_config::MemoryPool;
-use ottla_metadata::ImageCell;
-use ottla_net::WorkClass;
-use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager, TimestampAndOffset};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_replica_manager::{Isolation, OffsetQuery, TimestampAndOffset};
 use tokio::time::Instant;
 
 use self::{
     memory::SearchMemory,
     searches::{Search, Searches},
 };
-use crate::{
-    Authorization, Handler, RawRequest, Reply, RequestContext, Services, repeats::merge_repeats,
-    topics::topic_ref::TopicRef,
-};
+use crate::{Services, prelude::*, repeats::merge_repeats, topics::topic_ref::TopicRef};
 
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
@@ -57,7 +49,7 @@ pub(crate) struct ListOffsets {
 impl Handler for ListOffsets {
     type Request = ListOffsetsRequest;
     type Response = ListOffsetsResponse;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
+    const VERSIONS: RangeInclusive<i16> = 1..=11;
 
     /// A search by timestamp is `WorkClass::Long`, because it may read a lot from disk. A request that is too
     /// large to decode here is assumed to contain one.

@@ -2,29 +2,14 @@
 //!
 //! Versions: 1 filters by duration (KIP-994); 2 by a regular expression for transactional ids (KIP-1152).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use futures::FutureExt;
+use ottla_codec::messages::list_transactions_response::TransactionState;
 use ottla_config::Pattern;
-use ottla_coordinator_manager::{
-    Coordinators,
-    transactions::{ListTransactions as Filter, ListedTransaction, Transactions, is_state_name},
+use ottla_coordinator_manager::transactions::{
+    ListTransactions as Filter, ListedTransaction, Transactions, is_state_name,
 };
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
-        list_transactions_response::TransactionState,
-    },
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
-
-use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    text::{shared, wire},
-};
+use crate::prelude::*;
 
 pub(crate) struct ListTransactions {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,

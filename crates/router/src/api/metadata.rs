@@ -16,34 +16,20 @@
 //! `allow_auto_topic_creation`; 7 leader epochs (KIP-320); 8 authorized operations (KIP-430), including those
 //! on the cluster up to version 10; 10 topic ids (KIP-516); 12 lookup by id; 13 a top-level error.
 
-use std::{
-    collections::{HashMap, HashSet},
-    ops::RangeInclusive,
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::{HashMap, HashSet};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, MetadataRequest, MetadataResponse, TopicName,
-        metadata_request::MetadataRequestTopic,
-        metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
-    },
+use ottla_codec::messages::{
+    metadata_request::MetadataRequestTopic,
+    metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic},
 };
-use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
-use ottla_net::WorkClass;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{
-    ErrorCode, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, is_internal_topic, is_topic_name,
-};
+use ottla_metadata::{BrokerRegistration, Partition, Topic};
+use ottla_types::{NO_LEADER, REMOTE_METADATA_TOPIC, is_internal_topic, is_topic_name};
 use uuid::Uuid;
 
 use crate::{
-    Authorization, ControllerForwarder, DeletedTopics, Handler, PeerHealth, RawRequest, Reply,
-    RequestContext,
+    ControllerForwarder, DeletedTopics, PeerHealth,
     access::OMITTED,
-    text::wire,
+    prelude::*,
     topics::topic_ref::{TopicRef, take_refused},
 };
 
@@ -58,6 +44,7 @@ const LOST_DIR: u128 = 2;
 /// True if this broker has opened replicas of a topic.
 type IsHosted = dyn Fn(TopicRef<'_>) -> bool + Send + Sync;
 
+#[derive(Clone)]
 pub(crate) struct Metadata {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) is_hosted: Arc<IsHosted>,
@@ -104,30 +91,27 @@ impl Handler for Metadata {
         // after it.
         let is_deleted = |name: &Arc<str>| self.deleted_topics.contains(name, ctx.now);
         let (deleted, new): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_deleted);
-        let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), health: self.health.clone() };
-        let controllers = self.controllers.clone();
         if new.is_empty()
             && !request.names_unpublished_topic(&image, &*self.is_hosted)
             && !self.health.needs_liveness_check(|broker| request.names_leader(&image, broker))
         {
-            let response = request.response(&image, ctx, &cluster, &forbidden);
-            controllers.create_later(deleted, ctx, CREATION_WAIT);
+            let response = request.response(&image, ctx, self, &forbidden);
+            self.controllers.create_later(deleted, ctx, CREATION_WAIT);
             return Reply::Now(response);
         }
-        let image_cell = self.image.clone();
-        let is_hosted = self.is_hosted.clone();
+        let this = self.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
             let mut refused = forbidden;
             if !new.is_empty() {
-                refused.extend(controllers.auto_create(new, &ctx, CREATION_WAIT).await);
+                refused.extend(this.controllers.auto_create(new, &ctx, CREATION_WAIT).await);
             }
             // If this wait times out, the client gets a retriable error.
-            let is_listed = |image: &Image| !request.names_unpublished_topic(image, &*is_hosted);
-            let _ = tokio::time::timeout(CREATION_WAIT, image_cell.watch().until(is_listed)).await;
-            cluster.health.wait_for_liveness(|image, broker| request.names_leader(image, broker)).await;
-            let response = request.response(&image_cell.get(), &ctx, &cluster, &refused);
-            controllers.create_later(deleted, &ctx, CREATION_WAIT);
+            let is_listed = |image: &Image| !request.names_unpublished_topic(image, &*this.is_hosted);
+            let _ = tokio::time::timeout(CREATION_WAIT, this.image.watch().until(is_listed)).await;
+            this.health.wait_for_liveness(|image, broker| request.names_leader(image, broker)).await;
+            let response = request.response(&this.image.get(), &ctx, &this, &refused);
+            this.controllers.create_later(deleted, &ctx, CREATION_WAIT);
             response
         })
     }
@@ -200,12 +184,6 @@ fn broker_response(broker: &BrokerRegistration, ctx: &RequestContext) -> Option<
     )
 }
 
-/// Parts of every response that do not come from the image.
-struct ClusterInfo {
-    cluster_id: StrBytes,
-    health: Arc<PeerHealth>,
-}
-
 /// A request, without the differences between versions.
 struct MetadataQuery {
     /// `None` for all topics.
@@ -235,11 +213,7 @@ impl MetadataQuery {
             return;
         }
         let Some(topics) = &mut self.topics else { return };
-        let hidden = take_refused(topics, |topic| {
-            let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            let named = TopicRef::new(!topic.topic_id.is_nil(), TopicId(topic.topic_id), name);
-            named.check(ctx, Operation::Describe, image)
-        });
+        let hidden = take_refused(topics, |topic| topic_ref(topic).check(ctx, Operation::Describe, image));
         let denied = |(topic, code): (MetadataRequestTopic, ErrorCode)| {
             MetadataResponseTopic::default()
                 .with_name(if topic.topic_id.is_nil() { topic.name } else { None })
@@ -285,7 +259,7 @@ impl MetadataQuery {
         &self,
         image: &Image,
         ctx: &RequestContext,
-        cluster: &ClusterInfo,
+        node: &Metadata,
         refused: &HashMap<Arc<str>, ErrorCode>,
     ) -> MetadataResponse {
         let may_describe =
@@ -303,7 +277,7 @@ impl MetadataQuery {
                 .collect(),
         };
         topics.extend(self.hidden.iter().cloned());
-        let listed = |broker: &&Arc<BrokerRegistration>| cluster.health.is_listed(broker);
+        let listed = |broker: &&Arc<BrokerRegistration>| node.health.is_listed(broker);
         let mut brokers: Vec<_> =
             image.brokers.values().filter(listed).filter_map(|broker| broker_response(broker, ctx)).collect();
         if brokers.is_empty() {
@@ -314,7 +288,7 @@ impl MetadataQuery {
         let operations = if self.cluster_operations { ctx.cluster_operations() } else { OMITTED };
         MetadataResponse::default()
             .with_brokers(brokers)
-            .with_cluster_id(Some(cluster.cluster_id.clone()))
+            .with_cluster_id(Some(node.cluster_id.clone()))
             .with_controller_id(BrokerId(any_broker(image, ctx)))
             .with_topics(topics)
             .with_cluster_authorized_operations(operations)

@@ -7,26 +7,18 @@
 //! members (KIP-345); 9 member epochs (KIP-848), and an error for a group that does not exist; 10 topic ids
 //! (KIP-516).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    OffsetCommitRequest, OffsetCommitResponse,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
 };
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitResult},
+use ottla_coordinator_manager::groups::{
+    CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitResult,
 };
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::groups::commit_reply,
+    prelude::*,
     repeats::merge_repeats,
-    text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
 
@@ -88,18 +80,19 @@ pub(super) fn refused(
     topics: &[OffsetCommitRequestTopic],
     code: ErrorCode,
 ) -> Vec<OffsetCommitResponseTopic> {
-    let partition = |partition: &OffsetCommitRequestPartition| {
-        OffsetCommitResponsePartition::default()
-            .with_partition_index(partition.partition_index)
-            .with_error_code(code.0)
-    };
-    let topic = |topic: &OffsetCommitRequestTopic| {
-        OffsetCommitResponseTopic::default()
-            .with_name(topic.name.clone())
-            .with_topic_id(topic.topic_id)
-            .with_partitions(topic.partitions.iter().map(partition).collect())
-    };
-    topics.iter().map(topic).collect()
+    topics.iter().map(|topic| topic_response(topic, |_| code.0)).collect()
+}
+
+/// Returns the entry of a topic, in which `code` gives the error code for a partition index.
+fn topic_response(topic: &OffsetCommitRequestTopic, code: impl Fn(i32) -> i16) -> OffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let index = partition.partition_index;
+        OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code(index))
+    });
+    OffsetCommitResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_topic_id(topic.topic_id)
+        .with_partitions(partitions.collect())
 }
 
 fn knows_member_epochs(version: i16) -> bool {
@@ -132,16 +125,7 @@ pub(super) fn split_known_partitions(
             }
             Ok(_) => PENDING_CODE,
         };
-        let partitions = topic.partitions.iter().map(|partition| {
-            OffsetCommitResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(code(partition.partition_index))
-        });
-        let topic_response = OffsetCommitResponseTopic::default()
-            .with_name(topic.name.clone())
-            .with_topic_id(topic.topic_id)
-            .with_partitions(partitions.collect());
-        topic_responses.push(topic_response);
+        topic_responses.push(topic_response(topic, code));
         let to_commit =
             topic.partitions.iter().filter(|partition| code(partition.partition_index) == PENDING_CODE);
         let to_commit: Vec<CommitPartition> = to_commit.map(commit).collect();

@@ -3,22 +3,13 @@
 //! Deletes a group's committed offsets for topics that none of its members consumes (KIP-496). Partitions
 //! that do not exist are refused here, and all others are passed to the group coordinator.
 
-use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    OffsetDeleteRequest, OffsetDeleteResponse, TopicName,
     offset_delete_request::OffsetDeleteRequestTopic,
     offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
 };
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{OffsetDelete as Delete, OffsetDeleteResult, OffsetDeleteTopic},
-};
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_coordinator_manager::groups::{OffsetDelete as Delete, OffsetDeleteResult, OffsetDeleteTopic};
 
-use crate::{Authorization, Handler, Reply, RequestContext, coordinators::groups::ask, text::shared};
+use crate::{coordinators::groups::ask, prelude::*, repeats::merge_repeats};
 
 pub(crate) struct OffsetDelete {
     pub(crate) image: Arc<ImageCell>,
@@ -42,13 +33,8 @@ impl Handler for OffsetDelete {
                 return;
             }
             response.topics.extend(denied.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|partition| {
-                    OffsetDeleteResponsePartition::default()
-                        .with_partition_index(partition.partition_index)
-                        .with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
-                });
-                let partitions = partitions.collect();
-                OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+                let partitions = topic.partitions.iter().map(|partition| partition.partition_index).collect();
+                topic_response(((topic.name, partitions), ErrorCode::TOPIC_AUTHORIZATION_FAILED))
             }));
         })
     }
@@ -99,20 +85,24 @@ fn response(known: Topics, unknown: Topics, outcome: Outcome<OffsetDeleteResult>
     // Kafka merges topics that the request names twice only if a part of the request is unknown.
     let should_merge = !unknown.is_empty();
     let unknown = unknown.into_iter().map(|topic| (topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-    let mut topics: Vec<OffsetDeleteResponseTopic> = Vec::new();
-    let mut positions: HashMap<TopicName, usize> = HashMap::new();
-    for ((name, partitions), error) in unknown.chain(known.into_iter().zip(result.topics)) {
-        let position =
-            if should_merge { *positions.entry(name.clone()).or_insert(topics.len()) } else { topics.len() };
-        if position == topics.len() {
-            topics.push(OffsetDeleteResponseTopic::default().with_name(name));
-        }
-        let partition = |partition: i32| {
-            OffsetDeleteResponsePartition::default().with_partition_index(partition).with_error_code(error.0)
-        };
-        topics[position].partitions.extend(partitions.into_iter().map(partition));
+    let mut topics: Vec<_> =
+        unknown.chain(known.into_iter().zip(result.topics)).map(topic_response).collect();
+    if should_merge {
+        topics =
+            merge_repeats(topics, |it| it.name.clone(), |first, it| first.partitions.extend(it.partitions));
     }
     OffsetDeleteResponse::default().with_topics(topics)
+}
+
+/// Returns the same error for all partitions of a topic.
+fn topic_response(
+    ((name, partitions), code): ((TopicName, Vec<i32>), ErrorCode),
+) -> OffsetDeleteResponseTopic {
+    let partition =
+        |index| OffsetDeleteResponsePartition::default().with_partition_index(index).with_error_code(code.0);
+    OffsetDeleteResponseTopic::default()
+        .with_name(name)
+        .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
 #[cfg(test)]

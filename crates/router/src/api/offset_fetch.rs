@@ -12,31 +12,22 @@
 
 mod restored;
 
-use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName,
-    offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
+    offset_fetch_request::OffsetFetchRequestGroup,
     offset_fetch_response::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
         OffsetFetchResponseTopic, OffsetFetchResponseTopics,
     },
 };
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchResult},
+use ottla_coordinator_manager::groups::{
+    FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchResult,
 };
-use ottla_metadata::{Image, ImageCell};
-use ottla_net::WorkClass;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{Clock, ErrorCode, TopicId};
+use ottla_types::Clock;
 
 use crate::{
-    Authorization, Handler, RawRequest, Reply, RequestContext,
     coordinators::groups::ask_all,
+    prelude::*,
     repeats::{distinct, merge_repeats},
-    text::{shared, wire},
-    topics::topic_ref::TopicRef,
 };
 
 /// librdkafka's special offset that means "fetch the committed offset from the coordinator". If the
@@ -48,83 +39,6 @@ pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) clock: Arc<dyn Clock>,
-}
-
-/// Authorizes a request for a single group (before version 8).
-fn authorize_single(
-    image: &Image,
-    ctx: &RequestContext,
-    request: &mut OffsetFetchRequest,
-) -> Authorization<OffsetFetchResponse> {
-    let version = ctx.api_version;
-    if !ctx.allows(Operation::Describe, Resource::group(&request.group_id)) {
-        let refused = Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
-        return Authorization::refuse(
-            GroupOffsetsQuery::single(request)
-                .to_result(image, version, refused)
-                .into_single_response(version),
-        );
-    }
-    let Some(topics) = &mut request.topics else {
-        let ctx = ctx.clone();
-        return Authorization::then(move |response: &mut OffsetFetchResponse| {
-            response.topics.retain(|topic| ctx.allows(Operation::Describe, Resource::topic(&topic.name)));
-        });
-    };
-    let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.name));
-    Authorization::without(denied, move |response: &mut OffsetFetchResponse, denied| {
-        if response.error_code == ErrorCode::NONE.0 {
-            let denied = OffsetFetchRequest::default().with_topics(Some(denied));
-            response.topics.extend(
-                GroupOffsetsQuery::single(&denied).into_denied_result().into_single_response(version).topics,
-            );
-        }
-    })
-}
-
-/// Authorizes a request for several groups.
-fn authorize_groups(
-    image: &Image,
-    ctx: &RequestContext,
-    request: &mut OffsetFetchRequest,
-) -> Authorization<OffsetFetchResponse> {
-    let version = ctx.api_version;
-    let refused =
-        ctx.take_denied(Operation::Describe, &mut request.groups, |group| Resource::group(&group.group_id));
-    // The topics of each group that the client may not see. They are `None` if the request is for all topics
-    // of the group, in which case the response is filtered instead.
-    let mut denied = Vec::new();
-    for group in &mut request.groups {
-        let is_denied = |topic: &mut OffsetFetchRequestTopics| {
-            let named = TopicRef::new(has_topic_ids(version), TopicId(topic.topic_id), &topic.name);
-            // The handler refuses unknown ids.
-            named.check(ctx, Operation::Describe, image) == Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-        };
-        let topics = group.topics.as_mut().map(|topics| topics.extract_if(.., is_denied).collect::<Vec<_>>());
-        if topics.as_ref().is_none_or(|topics| !topics.is_empty()) {
-            denied.push(
-                OffsetFetchRequestGroup::default().with_group_id(group.group_id.clone()).with_topics(topics),
-            );
-        }
-    }
-    let denied = GroupOffsetsQuery::groups(image, version, &denied).into_iter();
-    let mut denied: HashMap<GroupId, GroupOffsetsQuery> =
-        denied.map(|group| (group.group_id.clone(), group)).collect();
-    let ctx = ctx.clone();
-    Authorization::then(move |response: &mut OffsetFetchResponse| {
-        for group in response.groups.iter_mut().filter(|group| group.error_code == ErrorCode::NONE.0) {
-            let Some(denied) = denied.remove(&group.group_id) else { continue };
-            if denied.topics.is_none() {
-                group.topics.retain(|topic| ctx.allows(Operation::Describe, Resource::topic(&topic.name)));
-            }
-            group.topics.extend(denied.into_denied_result().into_group_response().topics);
-        }
-        response.groups.extend(refused.into_iter().map(|group| {
-            OffsetFetchResponseGroup::default()
-                .with_group_id(group.group_id)
-                .with_error_code(ErrorCode::GROUP_AUTHORIZATION_FAILED.0)
-        }));
-    })
 }
 
 impl Handler for OffsetFetch {
@@ -141,31 +55,54 @@ impl Handler for OffsetFetch {
         if request.decode_if_small().is_some_and(names_topics) { WorkClass::Query } else { WorkClass::Long }
     }
 
+    /// Authorizes the groups. The handler authorizes their topics.
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        let image = self.image.get();
-        match has_several_groups(ctx.api_version) {
-            true => authorize_groups(&image, ctx, request),
-            false => authorize_single(&image, ctx, request),
+        let version = ctx.api_version;
+        if !has_several_groups(version) {
+            return Authorization::require(
+                ctx,
+                Operation::Describe,
+                Resource::group(&request.group_id),
+                |code| {
+                    let query = GroupOffsetsQuery::single(request);
+                    query.to_result(&self.image.get(), version, Err(code)).into_single_response(version)
+                },
+            );
         }
+        let denied =
+            ctx.take_denied(Operation::Describe, &mut request.groups, |it| Resource::group(&it.group_id));
+        Authorization::without(denied, |response: &mut OffsetFetchResponse, denied| {
+            let refused =
+                OffsetFetchResponseGroup::default().with_error_code(ErrorCode::GROUP_AUTHORIZATION_FAILED.0);
+            response.groups.extend(denied.into_iter().map(|it| refused.clone().with_group_id(it.group_id)));
+        })
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let image = self.image.get();
         let stable = request.require_stable;
-        let query: Vec<GroupOffsetsQuery> = if has_several_groups(version) {
+        let mut query: Vec<GroupOffsetsQuery> = if has_several_groups(version) {
             GroupOffsetsQuery::groups(&image, version, &request.groups)
         } else {
             vec![GroupOffsetsQuery::single(&request)]
         };
+        let ctx = ctx.clone();
+        let may_describe = move |topic: &str| ctx.allows(Operation::Describe, Resource::topic(topic));
+        query.iter_mut().for_each(|query| query.remove_denied(&may_describe));
         let requests = query.iter().map(|query| query.request(stable)).map(|it| (it.group_id.clone(), it));
         let now = self.clock.earliest();
         ask_all(&self.coordinators, requests).map(move |mut outcomes| {
             for result in outcomes.iter_mut().flatten() {
                 restored::fill_missing_offsets(&image, now, result);
             }
-            let mut all_results =
-                query.iter().zip(outcomes).map(|(query, outcome)| query.to_result(&image, version, outcome));
+            let mut all_results = query.iter().zip(outcomes).map(|(query, outcome)| {
+                let mut result = query.to_result(&image, version, outcome);
+                if query.topics.is_none() {
+                    result.topics.retain(|topic| may_describe(&topic.name));
+                }
+                result
+            });
             if has_several_groups(version) {
                 OffsetFetchResponse::default()
                     .with_groups(all_results.map(GroupOffsetsResult::into_group_response).collect())
@@ -202,6 +139,8 @@ struct GroupOffsetsQuery {
     /// Requested topics in order, each with a flag that is false if the topic id is unknown. `None` requests
     /// all topics.
     topics: Option<Vec<(FetchTopic, bool)>>,
+    /// Requested topics that the client may not describe. They are not in `topics`.
+    denied: Vec<FetchTopic>,
 }
 
 impl GroupOffsetsQuery {
@@ -214,7 +153,13 @@ impl GroupOffsetsQuery {
             });
             merged(by_name)
         });
-        Self { group_id: request.group_id.clone(), member_id: None, member_epoch: -1, topics }
+        Self {
+            group_id: request.group_id.clone(),
+            member_id: None,
+            member_epoch: -1,
+            topics,
+            denied: Vec::new(),
+        }
     }
 
     /// Merges duplicate groups, so that a small request cannot cause a huge response. The member id and epoch
@@ -249,14 +194,15 @@ impl GroupOffsetsQuery {
             each.collect()
         });
         let member_id = group.member_id.as_ref().map(shared);
-        Self { group_id: group.group_id.clone(), member_id, member_epoch: group.member_epoch, topics }
+        let member_epoch = group.member_epoch;
+        Self { group_id: group.group_id.clone(), member_id, member_epoch, topics, denied: Vec::new() }
     }
 
-    /// Returns the response for topics that the client may not see.
-    fn into_denied_result(self) -> GroupOffsetsResult {
-        let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-        let topics = self.topics.iter().flatten().map(|(topic, _)| failed(topic, code)).collect();
-        GroupOffsetsResult { group_id: self.group_id, error: ErrorCode::NONE, topics }
+    /// Moves the topics that the client may not describe to `denied`. An unknown id gets its own error.
+    fn remove_denied(&mut self, may_describe: &dyn Fn(&str) -> bool) {
+        let Some(topics) = &mut self.topics else { return };
+        let denied = topics.extract_if(.., |(topic, known)| *known && !may_describe(&topic.name));
+        self.denied = denied.map(|(topic, _)| topic).collect();
     }
 
     /// Returns the request for the coordinator, without the topics whose id is unknown.
@@ -285,7 +231,7 @@ impl GroupOffsetsQuery {
             // retry this error.
             result.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
         }
-        let topics = match &self.topics {
+        let mut topics = match &self.topics {
             // Version 1 has no top-level error, so every partition gets the error.
             Some(requested) if result.error != ErrorCode::NONE && !has_top_level_error(version) => {
                 requested.iter().map(|(topic, _)| failed(topic, result.error)).collect()
@@ -310,6 +256,10 @@ impl GroupOffsetsQuery {
             }
             None => result.topics,
         };
+        if result.error == ErrorCode::NONE || !has_top_level_error(version) {
+            topics
+                .extend(self.denied.iter().map(|topic| failed(topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
+        }
         GroupOffsetsResult { group_id: self.group_id.clone(), error: result.error, topics }
     }
 }
@@ -459,8 +409,13 @@ mod tests {
     fn failure(version: i16, error: ErrorCode) -> (i16, Vec<(i64, i16)>) {
         let topic = FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] };
         let topics = Some(vec![(topic, true)]);
-        let wanted =
-            GroupOffsetsQuery { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
+        let wanted = GroupOffsetsQuery {
+            group_id: GroupId(wire("g")),
+            member_id: None,
+            member_epoch: -1,
+            topics,
+            denied: Vec::new(),
+        };
         let answered = wanted.to_result(&Image::new(), version, Err(error));
         if has_several_groups(version) {
             let group = answered.into_group_response();

@@ -6,20 +6,14 @@
 //!
 //! Versions: 3 adds the replica id, which changes nothing; 4 is flexible.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    offset_for_leader_epoch_request::OffsetForLeaderPartition,
+    offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
     offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
 };
-use ottla_metadata::ImageCell;
-use ottla_replica_manager::{HostedTopic, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
+use ottla_replica_manager::HostedTopic;
 use ottla_storage_core::EpochEnd;
-use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_ref::TopicRef};
+use crate::{prelude::*, topics::topic_ref::TopicRef};
 
 pub(crate) struct OffsetForLeaderEpoch {
     pub(crate) replicas: Arc<ReplicaManager>,
@@ -64,34 +58,32 @@ impl Handler for OffsetForLeaderEpoch {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Describe, topics, |topic| Resource::topic(&topic.topic));
         Authorization::without(denied, |response: &mut OffsetForLeaderEpochResponse, denied| {
-            let refused = |requested: &OffsetForLeaderPartition| {
-                EpochEndOffset::default()
-                    .with_partition(requested.partition)
-                    .with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
-            };
-            response.topics.extend(denied.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(refused).collect();
-                OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
-            }));
+            let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+            response.topics.extend(denied.iter().map(|topic| topic_response(topic, |_| Err(code))));
         })
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let topics = request.topics.into_iter().map(|topic| {
+        let topics = request.topics.iter().map(|topic| {
             let hosted = self.replicas.topic(&topic.topic);
-            let partitions = topic.partitions.iter().map(|requested| {
-                let end = self.epoch_end(hosted.as_deref(), &topic.topic, requested);
-                let (end, code) =
-                    end.map_or_else(|code| (EpochEnd::UNKNOWN, code), |end| (end, ErrorCode::NONE));
-                EpochEndOffset::default()
-                    .with_partition(requested.partition)
-                    .with_error_code(code.0)
-                    .with_leader_epoch(end.epoch)
-                    .with_end_offset(end.end_offset)
-            });
-            let partitions = partitions.collect();
-            OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
+            topic_response(topic, |requested| self.epoch_end(hosted.as_deref(), &topic.topic, requested))
         });
         Reply::Now(OffsetForLeaderEpochResponse::default().with_topics(topics.collect()))
     }
+}
+
+fn topic_response(
+    topic: &OffsetForLeaderTopic,
+    epoch_end: impl Fn(&OffsetForLeaderPartition) -> Result<EpochEnd, ErrorCode>,
+) -> OffsetForLeaderTopicResult {
+    let partitions = topic.partitions.iter().map(|requested| {
+        let result = EpochEndOffset::default().with_partition(requested.partition);
+        match epoch_end(requested) {
+            Ok(end) => result.with_leader_epoch(end.epoch).with_end_offset(end.end_offset),
+            Err(code) => result.with_error_code(code.0),
+        }
+    });
+    OffsetForLeaderTopicResult::default()
+        .with_topic(topic.topic.clone())
+        .with_partitions(partitions.collect())
 }

@@ -10,19 +10,15 @@
 //! Only nodes may send the request. A principal does not show whether the sender is a node, so the request
 //! carries a signature whose key only readers of the metadata log know (`relay::is_from_node`).
 
-use std::{net::SocketAddr, ops::RangeInclusive, sync::Arc};
+use std::net::SocketAddr;
 
-use ottla_codec::messages::{OttlaActAsRequest, OttlaActAsResponse};
-use ottla_metadata::ImageCell;
 use ottla_security_core::{
     Principal,
-    acl::{Operation, Resource},
     relay::{self, RelaySender},
 };
-use ottla_types::ErrorCode;
 use tracing::warn;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct OttlaActAs {
     /// Name of the inter-broker listener. The request is refused on other listeners.

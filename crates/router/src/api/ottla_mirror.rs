@@ -3,16 +3,11 @@
 //!
 //! Reading the state requires Describe on the cluster, and all cutover steps require Alter.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use futures::future::BoxFuture;
-use ottla_codec::messages::{OttlaMirrorRequest, OttlaMirrorResponse};
 use ottla_mirror_core::{Action, Note, Query, Status};
 use ottla_mirror_state::{from_json, to_json};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 /// Maximum size in bytes of the JSON in a mirror request. A larger one is refused before it is parsed.
 pub(super) const MAX_JSON: usize = 2 << 20;

@@ -3,14 +3,9 @@
 //!
 //! Other nodes need ClusterAction on the cluster, and operators need Describe.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{OttlaNetworkRequest, OttlaNetworkResponse};
 use ottla_membership::network::NetworkWatch;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct OttlaNetwork(pub(crate) Arc<NetworkWatch>);
 

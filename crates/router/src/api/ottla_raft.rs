@@ -6,15 +6,11 @@
 //! response normally contains none. The exception is a follower to which the leader cannot connect: it polls
 //! with this request, and the leader returns its pending messages in the response (ADR 0056).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
 use ottla_membership::quorum::transport::{Sender, deliver};
 use ottla_raft::RejectedSender;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
+use ottla_types::{WarnOnce, warn_once};
 
-use crate::{Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext};
+use crate::{BrokerConnections, prelude::*};
 
 pub(crate) struct OttlaRaft {
     quorum: Arc<dyn Quorum>,

@@ -18,25 +18,20 @@
 //! In a report, `queues` are the share partitions that this broker leads, `states` summarize the health of
 //! each topic, and `decisions` are the latest lines of the controller's audit log.
 
-use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+use std::collections::HashSet;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_codec::{
-    EncodeError, ErrorCodes, encode_response,
-    messages::{OttlaReportRequest, OttlaReportResponse},
-};
+use ottla_codec::{EncodeError, ErrorCodes, encode_response};
 use ottla_net::Frame;
 use ottla_report::{
     PartitionCondition, Report,
     progress::{MAX_PROBE_BYTES, MAX_PROBES, NextRecord, Probe},
     section,
 };
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_service::TaskThread;
-use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
+use crate::{IntoFrame, Throttled, prelude::*};
 
 /// A report with at least this many probes counts as large.
 const MANY_PROBES: usize = 500;
@@ -69,11 +64,7 @@ impl ErrorCodes for ReportReply {
     }
 }
 
-impl Throttled for ReportReply {
-    fn throttle_time_ms(&mut self) -> Option<&mut i32> {
-        None
-    }
-}
+impl Throttled for ReportReply {}
 
 impl IntoFrame for ReportReply {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {

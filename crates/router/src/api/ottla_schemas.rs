@@ -21,22 +21,18 @@
 //! Every broker serves this API, but only on the inter-broker listener. The sender needs an explicit grant of
 //! ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not enough.
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
-
 use futures::{FutureExt as _, future::BoxFuture};
-use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction};
 use ottla_config::SchemaRegistryConfig;
-use ottla_coordinator_manager::{Coordinators, groups::DescribeGroup};
+use ottla_coordinator_manager::groups::DescribeGroup;
 use ottla_membership::internal_topic::{LeaderRead, ReadPosition, check_position, wait_for_records};
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchHeader;
 use ottla_replica_core::PartitionView;
-use ottla_replica_manager::{FetchIsolation, LongPoll, PendingAck, Replica, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
+use ottla_replica_manager::{FetchIsolation, LongPoll, PendingAck, Replica};
+use ottla_types::Offset;
 use tokio::time::Instant;
 
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 /// Maximum time that a read waits for records, or an append for the in-sync replicas, before the response is
 /// sent.

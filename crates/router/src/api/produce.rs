@@ -32,42 +32,35 @@
 //! If step 1 or 3 has to wait, the batches are appended after the handler has returned. To preserve the
 //! order, the connection's next request then waits for the response.
 
-use std::{sync::Arc, time::Duration};
-
 use futures::FutureExt;
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ProduceRequest, ProduceResponse, TopicName,
-        produce_request::PartitionProduceData,
-        produce_response::{LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse},
-    },
+use ottla_codec::messages::{
+    produce_request::PartitionProduceData,
+    produce_response::{LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse},
 };
-use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
-use ottla_metadata::Image;
+use ottla_coordinator_manager::transactions::Transactions;
 use ottla_net::{NextRequest, blocking::TimeSlice};
 use ottla_records::{
     BatchRejection,
     validate::{self, is_transactional},
 };
 use ottla_replica_core::refused::RecentRefusals;
-use ottla_replica_manager::{FrameRef, PendingAck, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId, millis};
+use ottla_replica_manager::{FrameRef, PendingAck};
 use parking_lot::Mutex;
 
-pub use self::schemas::SchemaChecks;
 use self::{
     appending::Appending,
     postponed::Postponed,
     transaction::{PendingVerification, VerifiedPartitions},
 };
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    text::wire,
-    topics::leader_hint::leader_hint,
-    topics::topic_ref::{TopicRef, take_refused},
+    prelude::*,
+    topics::{
+        leader_hint::leader_hint,
+        topic_ref::{TopicRef, take_refused},
+    },
 };
+
+pub use self::schemas::SchemaChecks;
 
 mod appending;
 mod postponed;
@@ -146,7 +139,7 @@ impl Produce {
 impl Handler for Produce {
     type Request = ProduceRequest;
     type Response = ProduceResponse;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
+    const VERSIONS: RangeInclusive<i16> = 3..=13;
     const IS_LINEAR: bool = true;
     const ADVERTISED_FROM: i16 = 0;
 

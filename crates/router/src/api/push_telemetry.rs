@@ -2,16 +2,11 @@
 //!
 //! Receives the metrics of a client. The page `/metrics/clients` shows them.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_client_metrics::{Push, Telemetry};
-use ottla_codec::messages::{PushTelemetryRequest, PushTelemetryResponse};
-use ottla_metadata::ImageCell;
-use ottla_types::ErrorCode;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     client::telemetry_client::{forget_at_close, with_client},
+    prelude::*,
 };
 
 pub(crate) struct PushTelemetry {
@@ -25,8 +20,8 @@ impl Handler for PushTelemetry {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     /// Clients send this between their other requests, so it must not queue behind long-running requests.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {

@@ -3,17 +3,16 @@
 //! A partition leader sends this request before its first delivery. The leader epoch in the request fences
 //! earlier leaders.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    ReadShareGroupStateRequest, ReadShareGroupStateResponse,
     read_share_group_state_request::PartitionData,
     read_share_group_state_response::{PartitionResult, ReadStateResult},
 };
 use ottla_share_state::{LeaderEpochHistory, ShareKey, StoredState, state::Read};
-use ottla_types::ApiError;
 
-use crate::coordinators::share_states::{StateApi, state_messages};
+use crate::{
+    coordinators::share_states::{StateApi, state_messages},
+    prelude::*,
+};
 
 pub(crate) struct ReadShareGroupState;
 

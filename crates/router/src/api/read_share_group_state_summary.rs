@@ -5,17 +5,16 @@
 //!
 //! Versions: 1 adds the number of records whose delivery is complete (KIP-1226).
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
     read_share_group_state_summary_request::PartitionData,
     read_share_group_state_summary_response::{PartitionResult, ReadStateSummaryResult},
 };
 use ottla_share_state::{ShareKey, StateSummary, state::Summarize};
-use ottla_types::ApiError;
 
-use crate::coordinators::share_states::{StateApi, state_messages};
+use crate::{
+    coordinators::share_states::{StateApi, state_messages},
+    prelude::*,
+};
 
 pub(crate) struct ReadShareGroupStateSummary;
 

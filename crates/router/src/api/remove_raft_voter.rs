@@ -2,16 +2,11 @@
 //!
 //! Turns a voter of the metadata quorum into an observer.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_raft::VoterChange;
-use ottla_types::ApiError;
 
-use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
 use crate::{
+    prelude::*,
     quorum::voters::{Voters, error_for_client},
-    text::message,
 };
 
 /// Serves the API on a controller.
@@ -28,7 +23,7 @@ impl RemoveRaftVoter {
 impl Handler for RemoveRaftVoter {
     type Request = RemoveRaftVoterRequest;
     type Response = RemoveRaftVoterResponse;
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
@@ -44,6 +39,7 @@ impl Handler for RemoveRaftVoter {
 }
 
 impl ControllerRequest for RemoveRaftVoterRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=0;
     /// The voters are part of raft's state, not of the metadata image.
     const CHANGES_METADATA: bool = false;
 

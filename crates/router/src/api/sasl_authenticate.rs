@@ -3,15 +3,7 @@
 //! This handler only rejects the request. It is reached on a listener without SASL, or if the client has
 //! already authenticated. In all other cases, `authentication.rs` serves the request.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::{
-    StrBytes,
-    messages::{SaslAuthenticateRequest, SaslAuthenticateResponse},
-};
-use ottla_types::ErrorCode;
-
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct SaslAuthenticate;
 

@@ -4,12 +4,7 @@
 //! listener without SASL, so that the client can report the misconfiguration. On listeners with SASL,
 //! `authentication.rs` intercepts the request before it gets here.
 
-use std::ops::RangeInclusive;
-
-use ottla_codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
-use ottla_types::ErrorCode;
-
-use crate::{Authorization, Handler, Reply, RequestContext};
+use crate::prelude::*;
 
 pub(crate) struct SaslHandshake;
 

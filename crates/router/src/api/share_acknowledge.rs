@@ -6,12 +6,10 @@
 //!
 //! Versions: 2 renews locks (KIP-1222).
 
-use ottla_codec::messages::ShareAcknowledgeRequest;
 use ottla_share_core::sessions::CLOSE;
-use ottla_types::ErrorCode;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
+    prelude::*,
     share::{ReadAccessCache, ShareReply, ShareServices, acknowledgements},
 };
 
@@ -21,7 +19,7 @@ pub(crate) struct ShareAcknowledge(pub(crate) ShareServices);
 impl Handler for ShareAcknowledge {
     type Request = ShareAcknowledgeRequest;
     type Response = ShareReply<false>;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const VERSIONS: RangeInclusive<i16> = 1..=2;
     const IS_LINEAR: bool = true;
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {

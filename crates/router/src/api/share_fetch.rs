@@ -11,19 +11,18 @@
 
 use std::collections::BTreeSet;
 
-use ottla_codec::messages::ShareFetchRequest;
-use ottla_net::{FramePart, WorkClass, blocking::block_in_place_if};
+use ottla_net::{FramePart, blocking::block_in_place_if};
 use ottla_share_core::{
     delivery::AcquireMode,
     sessions::{CLOSE, Member, OPEN, SessionFetch, SessionPartitions},
 };
 use ottla_share_manager::Fetch;
-use ottla_types::{ErrorCode, TopicId, TopicPartitionId, millis};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
+    Charge,
     client::CloseCallbackKind,
+    prelude::*,
     share::{ReadAccessCache, ShareReply, ShareServices, acknowledgements},
 };
 
@@ -41,7 +40,7 @@ pub(crate) struct ShareFetch {
 impl Handler for ShareFetch {
     type Request = ShareFetchRequest;
     type Response = ShareReply<true>;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
+    const VERSIONS: RangeInclusive<i16> = 1..=2;
 
     fn work(&self, request: RawRequest<'_>) -> WorkClass {
         request.work_by_entries(FEW_ENTRIES)

@@ -3,24 +3,19 @@
 //! Partition leaders also use this API, to find out whether a member is still in its group. Therefore, unlike
 //! in Kafka, a principal with ClusterAction on the cluster may describe any share group.
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response, TopicName,
+    ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response,
     share_group_describe_response::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 use ottla_coordinator_manager::groups::{
     modern::MemberView,
     share::{ASSIGNOR, DescribeShareGroup, DescribedShareGroup, Share},
 };
-use ottla_metadata::Image;
-use ottla_security_core::acl::Resource;
-use ottla_types::ApiError;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, check_described, grouped},
-    text::{message, wire, wire_option},
+    prelude::*,
+    text::wire_option,
 };
 
 pub(crate) struct ShareGroupDescribe(pub(crate) ModernGroups);

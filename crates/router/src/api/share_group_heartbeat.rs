@@ -3,8 +3,6 @@
 //! A member joins its share group, stays in it or leaves it, and receives its assignment. The handler checks
 //! permissions and ids, and the group coordinator does the rest.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
     ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response,
     share_group_heartbeat_response::{Assignment, TopicPartitions},
@@ -13,12 +11,9 @@ use ottla_coordinator_manager::groups::{
     modern::{CurrentAssignment, MemberHeartbeat},
     share::{Share, ShareHeartbeat, ShareHeartbeatResult},
 };
-use ottla_security_core::acl::Operation;
 use ottla_share_core::MAX_GROUP_ID_BYTES;
-use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask_as_client,
         modern::{
@@ -26,7 +21,7 @@ use crate::{
             may_describe,
         },
     },
-    text::{message, shared, wire},
+    prelude::*,
 };
 
 pub(crate) struct ShareGroupHeartbeat(pub(crate) ModernGroups);

@@ -2,10 +2,8 @@
 //!
 //! Versions: 1 adds the topology's description (KIP-1331) and the assignor's name.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response, TopicName,
+    StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response,
     streams_group_describe_response::{
         Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TaskOffset, TopicInfo,
         Topology,
@@ -17,14 +15,12 @@ use ottla_coordinator_manager::groups::{
         self, DescribeStreamsGroup, DescribedStreamsGroup, OffsetsByTask, Role, Streams, Task, TaskOffsets,
     },
 };
-use ottla_security_core::acl::Resource;
-use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     api::streams_group_topology_description_update::decode_description,
     coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, may_describe, tasks_with},
-    text::{message, wire, wire_option},
+    prelude::*,
+    text::wire_option,
 };
 
 /// Name of the only assignor.

@@ -7,25 +7,22 @@
 
 mod request;
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::collections::BTreeMap;
 
 use ottla_codec::messages::{
-    StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response, TopicName,
+    StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
     streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition},
 };
 use ottla_coordinator_manager::groups::streams::{Endpoints, Role, StatusCode, StreamsHeartbeatResult};
-use ottla_metadata::{Image, ImageCell};
-use ottla_security_core::acl::Operation;
-use ottla_types::ApiError;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     controllers::StreamsTopics,
     coordinators::{
         groups::ask_as_client,
         modern::{LARGE_GROUP_RESPONSES, MAX_INLINE_ASSIGNMENT, ModernGroups, flatten, tasks_with},
     },
-    text::{message, wire, wire_truncated},
+    prelude::*,
+    text::wire_truncated,
 };
 
 pub(crate) struct StreamsGroupHeartbeat {

@@ -2,8 +2,6 @@
 //!
 //! The coordinator stores a topology description as opaque bytes, encoded as in StreamsGroupDescribe.
 
-use std::ops::RangeInclusive;
-
 use bytes::{Bytes, BytesMut};
 use ottla_codec::{
     Decodable, Encodable,
@@ -18,17 +16,14 @@ use ottla_codec::{
     },
 };
 use ottla_coordinator_manager::groups::streams::UpdateDescription;
-use ottla_security_core::acl::Operation;
-use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask,
         modern::{ModernGroups, flatten},
     },
+    prelude::*,
     repeats::distinct,
-    text::{message, shared},
 };
 
 /// The version of StreamsGroupDescribe in which stored descriptions are encoded.

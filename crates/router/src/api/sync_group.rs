@@ -4,20 +4,12 @@
 //!
 //! Versions: 3 adds static members (KIP-345); 5 adds protocol type and name, which are required (KIP-559).
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{SyncGroupRequest, SyncGroupResponse};
-use ottla_coordinator_manager::{
-    Coordinators, Outcome,
-    groups::{SyncGroup as Sync, SyncResult},
-};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
+use ottla_coordinator_manager::groups::{SyncGroup as Sync, SyncResult};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::groups::ask,
-    text::{copy_bytes, shared, wire_option},
+    prelude::*,
+    text::{copy_bytes, wire_option},
 };
 
 pub(crate) struct SyncGroup {

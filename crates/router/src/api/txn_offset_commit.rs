@@ -8,33 +8,27 @@
 //! TRANSACTION_ABORTABLE; from 5 on, the coordinator adds the partition (KIP-890); 6 has topic ids, and the
 //! errors of member epochs.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
 use ottla_codec::messages::{
-    OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_commit_response::OffsetCommitResponseTopic,
     txn_offset_commit_request::TxnOffsetCommitRequestTopic,
     txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
 };
 use ottla_coordinator_manager::{
-    Coordinators, Outcome,
     groups::{OffsetCommit, OffsetCommitResult, TxnOffsetCommit as Commit},
     transactions::{Producer, Transactions},
 };
-use ottla_replica_manager::{ReplicaManager, Verification};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
+use ottla_replica_manager::Verification;
+use ottla_types::OFFSETS_TOPIC;
 
 use super::offset_commit::{fill_in, merge_topics, refused, split_known_partitions};
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::{commit_reply, wait_for_commit},
         transactions::{add_or_verify_partitions, producer},
     },
+    prelude::*,
     repeats::merge_repeats,
-    text::shared,
     topics::topic_ref::{TopicRef, take_refused},
 };
 

@@ -6,19 +6,14 @@
 //!
 //! Versions: 1 adds `validate_only` and the kind of downgrade; 2 has no results per feature.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_controller_core::{FeatureUpdate, RequestSender, WithSender};
 use ottla_membership::{controller::is_not_controller, quorum::submit};
 use ottla_metadata::feature;
 use ottla_raft::VoterChange;
-use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext,
-    controller_request::{ControllerRequest, PendingChange, request_sender},
-    text::message,
+    controller_request::{PendingChange, request_sender},
+    prelude::*,
 };
 
 pub(crate) struct UpdateFeatures {
@@ -34,7 +29,7 @@ impl UpdateFeatures {
 impl Handler for UpdateFeatures {
     type Request = UpdateFeaturesRequest;
     type Response = UpdateFeaturesResponse;
-    const VERSIONS: RangeInclusive<i16> = 0..=2;
+    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         request.authorize(ctx)
@@ -62,6 +57,8 @@ impl Handler for UpdateFeatures {
 }
 
 impl ControllerRequest for UpdateFeaturesRequest {
+    const SUPPORTED: RangeInclusive<i16> = 0..=2;
+
     fn refuse(&self, _: i16, error: &ApiError) -> UpdateFeaturesResponse {
         UpdateFeaturesResponse::default().with_error_code(error.code.0).with_error_message(message(error))
     }

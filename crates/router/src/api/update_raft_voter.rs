@@ -2,21 +2,15 @@
 //!
 //! A voter reports its current listeners to the leader of the quorum.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{
-    BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse, update_raft_voter_response::CurrentLeader,
-};
-use ottla_metadata::ImageCell;
-use ottla_raft::{Voter, VoterChange};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::messages::update_raft_voter_response::CurrentLeader;
+use ottla_raft::VoterChange;
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
-    quorum::quorum_leader::{QuorumLeader, check_leader},
-    quorum::voters::{Voters, endpoint, error_for_client},
-    text::wire,
+    prelude::*,
+    quorum::{
+        quorum_leader::{QuorumLeader, check_leader},
+        voters::{Voters, endpoint, error_for_client},
+    },
 };
 
 pub(crate) struct UpdateRaftVoter {
@@ -35,14 +29,8 @@ impl UpdateRaftVoter {
         self.voters.check_cluster(request.cluster_id.as_ref())?;
         check_leader(&self.voters.quorum.status().borrow(), request.current_leader_epoch)
             .map_err(ApiError::from)?;
-        Voters::check_voter_id("Update", request.voter_id, request.voter_directory_id)?;
         let endpoints = request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port));
-        let voter = Voter {
-            id: request.voter_id,
-            directory_id: request.voter_directory_id,
-            endpoints: endpoints.collect(),
-        };
-        self.voters.check_endpoints("Update", &voter)?;
+        let voter = self.voters.voter("Update", request.voter_id, request.voter_directory_id, endpoints)?;
         let versions = &request.k_raft_version_feature;
         if versions.min_supported_version < 0
             || versions.max_supported_version < versions.min_supported_version

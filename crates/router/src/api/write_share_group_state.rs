@@ -5,17 +5,16 @@
 //!
 //! Versions: 1 adds the number of records whose delivery is complete (KIP-1226).
 
-use std::ops::RangeInclusive;
-
 use ottla_codec::messages::{
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
     write_share_group_state_request::PartitionData,
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
 use ottla_share_state::{LeaderEpochHistory, ShareKey, StateBatch, StateWrite, state::Write};
-use ottla_types::ApiError;
 
-use crate::coordinators::share_states::{StateApi, state_messages};
+use crate::{
+    coordinators::share_states::{StateApi, state_messages},
+    prelude::*,
+};
 
 pub(crate) struct WriteShareGroupState;
 

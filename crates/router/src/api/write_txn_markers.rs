@@ -6,14 +6,11 @@
 //! Versions: 2 has the `transaction.version` of the transaction, so that late markers can be recognized
 //! (KIP-1228).
 
-use std::{collections::HashSet, ops::RangeInclusive};
+use std::collections::HashSet;
 
-use ottla_codec::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_coordinator_manager::MarkerWriter;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::ErrorCode;
 
-use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_key::TopicKey};
+use crate::{prelude::*, topics::topic_key::TopicKey};
 
 pub(crate) struct WriteTxnMarkers {
     pub(crate) writer: MarkerWriter,

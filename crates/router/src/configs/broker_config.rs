@@ -3,8 +3,6 @@
 //! A broker accepts changes to its own settings and to the cluster-wide defaults only if it can apply them
 //! without a restart.
 
-use std::sync::Arc;
-
 use ottla_codec::messages::{
     alter_configs_request::AlterConfigsResource as Replacement,
     incremental_alter_configs_request::{AlterConfigsResource as Changes, AlterableConfig},
@@ -13,8 +11,9 @@ use ottla_config::{
     BrokerResource, ConfigType, Layers, Overrides, Scope, Settings, outdated, table, validate_broker_change,
 };
 use ottla_controller_core::{apply_config_operation, duplicate_resource_error};
-use ottla_metadata::{ConfigResource, ImageCell, ResourceType};
-use ottla_types::{ApiError, ErrorCode, NodeId};
+use ottla_metadata::{ConfigResource, ResourceType};
+
+use crate::prelude::*;
 
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;

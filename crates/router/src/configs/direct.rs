@@ -6,16 +6,12 @@
 //! for AlterConfigs and IncrementalAlterConfigs: it removes the resources that break this rule from the
 //! request, and adds their errors to the response.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::StrBytes;
 use ottla_controller_core::check_direct_change;
-use ottla_metadata::{ConfigResource, Image, ImageCell, ResourceType};
-use ottla_types::ApiError;
+use ottla_metadata::{ConfigResource, ResourceType};
 
 use crate::{
-    Authorization, Handler, Reply, RequestContext,
     controller_request::{CommandRequest, OnController},
+    prelude::*,
 };
 
 /// A request that changes the configuration of resources.

@@ -1,18 +1,16 @@
 //! Reads and changes the levels of this process's loggers (KIP-412).
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        describe_configs_response::DescribeConfigsResourceResult,
-        incremental_alter_configs_request::AlterableConfig,
-    },
+use ottla_codec::messages::{
+    describe_configs_response::DescribeConfigsResourceResult,
+    incremental_alter_configs_request::AlterableConfig,
 };
 use ottla_config::{LogLevel, LogLevels, ROOT_LOGGER};
-use ottla_types::{ApiError, ErrorCode};
 use parking_lot::Mutex;
 use tracing::warn;
+
+use crate::prelude::*;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

@@ -3,20 +3,17 @@
 //! As in Kafka, the creation is charged to the quota of the client that uses the topic (KIP-599). The
 //! internal topics of coordinators are requested by the broker itself, and are charged to the broker's quota.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::collections::HashMap;
 
 use ottla_client::{Error, new_topic};
-use ottla_codec::{
-    StrBytes,
-    messages::{CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic},
-};
+use ottla_codec::messages::create_topics_request::CreatableTopic;
 use ottla_coordinator_manager::{InternalTopic, ShareStateClient};
 use ottla_service::spawn_job;
-use ottla_types::{ErrorCode, SHARE_STATE_TOPIC, warn_once};
+use ottla_types::{SHARE_STATE_TOPIC, warn_once};
 use tokio::time::timeout;
 
 use super::ControllerForwarder;
-use crate::RequestContext;
+use crate::prelude::*;
 
 /// Maximum wait for the creation of a coordinator's topic. It is longer than a normal creation, but shorter
 /// than the request timeout of clients.

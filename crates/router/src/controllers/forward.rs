@@ -15,28 +15,25 @@
 //! To avoid compiling the retry logic once per API, a [`TypedRequest`] is hidden behind the trait object
 //! [`AnyRequest`], and [`restore_type`] converts the response back to the type of its API.
 
-use std::{any::Any, net::IpAddr, ops::RangeInclusive, sync::Arc};
+use std::{any::Any, net::IpAddr};
 
 use bytes::{Buf, Bytes};
 use futures::{
     FutureExt, TryFutureExt,
     future::{BoxFuture, ready},
 };
-use ottla_codec::{
-    DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
-};
+use ottla_codec::{DecodeError, EncodeError, Request, decode_response, encode_request, header};
 use ottla_membership::controller::{ActiveController, ActiveControllerCall, Channel, has_not_controller};
 use ottla_net::peer::{Peer, PeerError};
 use ottla_security_core::relay::{self, RelaySender};
-use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
 use super::ControllerForwarder;
 use crate::{
-    Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
-    controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
+    controller_request::{CommandRequest, OnController, PendingChange},
     erased::{AnyResponse, erase},
     handler::serve,
+    prelude::*,
 };
 
 /// Correlation id of every request in an Envelope. Only the controller sees it.
@@ -66,20 +63,15 @@ impl<H> Forwarded<H> {
     }
 }
 
-impl<H, R> Handler for Forwarded<H>
-where
-    H: Handler<Request = R, Response = R::Response>,
-    R: ControllerRequest,
-    R::Response: IntoFrame,
-{
+impl<H: Handler<Request = R, Response = R::Response>, R: ControllerRequest> Handler for Forwarded<H> {
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
     /// Not `WorkClass::Long`, because such requests run with limited concurrency, and waiting for that limit
     /// could delay opening the connection to the controller, which all forwarded requests share.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
-        ottla_net::WorkClass::Large
+    fn work(&self, _: RawRequest<'_>) -> WorkClass {
+        WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -87,19 +79,14 @@ where
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        if let Some(reason) = request.malformed() {
-            return Reply::Close(reason.into());
+        if let Some(refused) = request.check_on_arrival(ctx) {
+            return refused;
         }
         PendingChange::new(self.ask(ctx, request.clone())).reply_to(request, ctx.api_version)
     }
 }
 
-impl<H, R> Forwarded<H>
-where
-    H: Handler<Request = R, Response = R::Response>,
-    R: ControllerRequest,
-    R::Response: IntoFrame,
-{
+impl<H: Handler<Request = R, Response = R::Response>, R: ControllerRequest> Forwarded<H> {
     /// Returns the active controller's response.
     pub(crate) fn ask(
         &self,
@@ -115,14 +102,11 @@ where
 impl ControllerForwarder {
     /// Sends a request on behalf of a client that has only caused it implicitly, such as the auto-creation of
     /// a topic. The controller applies the client's permissions and quotas.
-    pub(crate) fn send_for<R>(
+    pub(crate) fn send_for<R: CommandRequest>(
         &self,
         client: &RequestContext,
         request: R,
-    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R>
-    where
-        R: CommandRequest<Response: IntoFrame>,
-    {
+    ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
         let local_handler =
             self.active.access().quorum.clone().map(|quorum| Arc::new(OnController::<R>::new(quorum)));
         let ctx = RequestContext { api_key: R::KEY, api_version: *R::SUPPORTED.end(), ..client.clone() };
@@ -171,12 +155,7 @@ struct TypedRequest<H: Handler> {
     request: H::Request,
 }
 
-impl<H, R> AnyRequest for TypedRequest<H>
-where
-    H: Handler<Request = R, Response = R::Response>,
-    R: ControllerRequest,
-    R::Response: IntoFrame,
-{
+impl<H: Handler<Request = R, Response = R::Response>, R: ControllerRequest> AnyRequest for TypedRequest<H> {
     fn changes_metadata(&self) -> bool {
         R::CHANGES_METADATA
     }

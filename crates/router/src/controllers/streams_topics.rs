@@ -3,24 +3,18 @@
 //! The topics are created with the permissions and quota of the member whose heartbeat found them missing. If
 //! the creation fails, later heartbeat responses report the reason.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::collections::HashMap;
 
 use ottla_client::new_topic;
-use ottla_codec::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic,
-};
+use ottla_codec::messages::create_topics_request::CreatableTopic;
 use ottla_coordinator_manager::groups::streams::TopicInfo;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_service::spawn_job;
-use ottla_types::{ErrorCode, warn_once};
+use ottla_types::warn_once;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ControllerForwarder;
-use crate::{
-    RequestContext,
-    text::{shared, truncate},
-};
+use crate::{prelude::*, text::truncate};
 
 /// Timeout of one attempt, in milliseconds.
 const TIMEOUT_MS: u16 = 30_000;

@@ -4,15 +4,13 @@
 //! groups that are in the backup, and any other group might skip records. The response to a group's first
 //! commit for a topic therefore waits, for a limited time, until the backup has stored it (docs/adr/0044).
 
-use std::sync::Arc;
-
 use futures::FutureExt;
 use ottla_coordinator_manager::{
-    Coordinators, CoreRequest, Outcome, PendingResponse,
+    CoreRequest, PendingResponse,
     groups::{Groups, OffsetCommitResult},
 };
 
-use crate::{Reply, RequestContext, coordinators::pending::all};
+use crate::{coordinators::pending::all, prelude::*};
 
 /// Submits a request to the coordinator of a group.
 pub(crate) fn ask<Q: CoreRequest<Groups>>(

@@ -1,24 +1,19 @@
 //! Steps that the APIs of consumer (KIP-848), Streams (KIP-1071) and share groups (KIP-932) have in common.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, HashSet};
 
-use ottla_codec::messages::GroupId;
 use ottla_coordinator_manager::{
-    Coordinators, CoreRequest, Outcome,
+    CoreRequest,
     groups::{
         Groups,
         streams::{Role, Task},
     },
 };
-use ottla_metadata::{Image, ImageCell, feature};
+use ottla_metadata::feature;
 use ottla_net::blocking::ComputationLimiter;
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
+use ottla_types::{WarnOnce, warn_once};
 
-use crate::{Reply, RequestContext, Services, coordinators::groups::ask_all, text::shared};
+use crate::{Services, coordinators::groups::ask_all, prelude::*};
 
 /// Maximum number of partitions or tasks in a response that is built on a Tokio worker thread.
 pub(crate) const MAX_INLINE_ASSIGNMENT: usize = 4096;

@@ -1,18 +1,13 @@
 //! Gets producer ids for this broker from the controller, in blocks.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI32, Ordering},
-};
+use std::sync::atomic::{AtomicI32, Ordering};
 
-use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_coordinator_manager::transactions::ProducerIds;
 use ottla_membership::controller::ActiveController;
-use ottla_metadata::ImageCell;
 use ottla_service::spawn_job_on;
-use ottla_types::{ErrorCode, NodeId, ProducerId};
+use ottla_types::ProducerId;
 
-use crate::Services;
+use crate::{Services, prelude::*};
 
 /// Requests a new block of producer ids whenever the last one is used up.
 pub(crate) struct ProducerIdBlocks {

@@ -10,24 +10,18 @@
 //! The handler submits each partition separately to the coordinator shard that owns it. All partitions are
 //! submitted before the first result is awaited.
 
-use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeMap, marker::PhantomData};
 
-use ottla_codec::{Request, StrBytes};
-use ottla_coordinator_manager::{Coordinators, Outcome, PendingResponse};
-use ottla_net::WorkClass;
-use ottla_security_core::acl::{Operation, Resource};
+use ottla_codec::Request;
+use ottla_coordinator_manager::PendingResponse;
 use ottla_share_state::{
     ShareKey,
     state::{ShareStateRequest, ShareStates},
 };
-use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 use super::pending;
 use crate::{
-    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled,
-    access::denied::denied,
-    text::{explanation, shared},
-    work::MAX_INLINE_ENTRIES,
+    IntoFrame, Throttled, access::denied::denied, prelude::*, text::explanation, work::MAX_INLINE_ENTRIES,
 };
 
 /// The result of API `A` for one partition.

@@ -1,14 +1,10 @@
 //! Requests of transactional producers.
 
-use ottla_codec::messages::{ProducerId, TransactionalId};
-use ottla_coordinator_manager::{
-    Coordinators,
-    transactions::{Producer, Transactions},
-};
+use ottla_coordinator_manager::transactions::{Producer, Transactions};
 use ottla_replica_manager::Verification;
-use ottla_types::{ErrorCode, ProducerEpoch};
+use ottla_types::ProducerEpoch;
 
-use crate::text::shared;
+use crate::prelude::*;
 
 /// Returns the producer of a request.
 pub(crate) fn producer(
@@ -37,6 +33,11 @@ pub(crate) async fn add_or_verify_partitions(
         error => Err(error),
     };
     verifications.into_iter().zip(errors).map(result).collect()
+}
+
+/// True if this version of AddOffsetsToTxn, AddPartitionsToTxn or EndTxn knows PRODUCER_FENCED.
+pub(crate) fn knows_fenced(version: i16) -> bool {
+    version >= 2
 }
 
 /// Returns the error for a client. Older clients do not know PRODUCER_FENCED (KIP-588).

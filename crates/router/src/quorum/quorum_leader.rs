@@ -1,12 +1,9 @@
 //! The leader of the metadata quorum, for responses on a controller's listener.
 
-use std::sync::Arc;
-
-use ottla_metadata::ImageCell;
 use ottla_raft::Status;
-use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId};
+use ottla_types::{LeaderEpoch, NO_LEADER};
 
-use crate::{Quorum, topics::leader_hint::LeaderEndpoint};
+use crate::{prelude::*, topics::leader_hint::LeaderEndpoint};
 
 /// The quorum's leader as this node knows it.
 #[derive(Clone)]

@@ -1,17 +1,12 @@
 //! Common parts of AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853).
 
-use std::sync::Arc;
-
 use futures::future::ready;
-use ottla_codec::StrBytes;
 use ottla_config::BrokerConfig;
 use ottla_membership::controller::is_not_controller;
 use ottla_raft::{Voter, VoterChange, VoterEndpoint};
-use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;
 
-use crate::text::shared;
-use crate::{Quorum, controller_request::PendingChange};
+use crate::{controller_request::PendingChange, prelude::*};
 
 /// Changes the voters of this node's quorum.
 #[derive(Clone)]
@@ -53,10 +48,19 @@ impl Voters {
         Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
     }
 
-    /// Refuses a voter without an address on the voters' listener: other voters could not reach it.
-    pub(crate) fn check_endpoints(&self, what: &str, voter: &Voter) -> Result<(), ApiError> {
+    /// Returns the voter that a request describes. Refuses one without an address on the voters' listener,
+    /// because other voters could not reach it.
+    pub(crate) fn voter(
+        &self,
+        what: &str,
+        id: NodeId,
+        directory_id: Uuid,
+        endpoints: impl Iterator<Item = VoterEndpoint>,
+    ) -> Result<Voter, ApiError> {
+        Self::check_voter_id(what, id, directory_id)?;
+        let voter = Voter { id, directory_id, endpoints: endpoints.collect() };
         if voter.endpoints.iter().any(|endpoint| endpoint.name == self.listener) {
-            return Ok(());
+            return Ok(voter);
         }
         let names: Vec<&str> = voter.endpoints.iter().map(|endpoint| &*endpoint.name).collect();
         let message = format!(

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 use ottla_codec::{EncodeError, ErrorCodes};
-use ottla_metadata::Image;
 use ottla_net::Frame;
 use ottla_share_manager::PartitionDelivery;
-use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, TopicPartitionId};
+use ottla_types::LeaderEpoch;
 
 use crate::{
     Throttled,
     gather::{GatherEncoder, put_compact, put_endpoints},
     handler::IntoFrame,
+    prelude::*,
     topics::leader_hint::{LeaderEndpoint, leader_hint},
 };
 

@@ -1,17 +1,13 @@
 //! Looks up the high watermarks of partitions at their leaders, for the lag of share groups (KIP-1226).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, OffsetSpec};
 use ottla_membership::broker_client;
-use ottla_metadata::Image;
-use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager};
-use ottla_types::{ErrorCode, NO_LEADER, Offset, TopicPartition, TopicPartitionId};
+use ottla_replica_manager::{Isolation, OffsetQuery};
+use ottla_types::{NO_LEADER, Offset, TopicPartition};
 
-use crate::Services;
+use crate::{Services, prelude::*};
 
 /// The offset of each partition, or the reason why it is unknown.
 pub(crate) type PartitionOffsets = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;

@@ -1,13 +1,9 @@
 //! Finds topics that requests name by id (newer versions) or by name (older ones).
 
-use std::sync::Arc;
+use ottla_metadata::Topic;
+use ottla_replica_manager::HostedTopic;
 
-use ottla_metadata::{Image, Topic};
-use ottla_replica_manager::{HostedTopic, ReplicaManager};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId};
-
-use crate::RequestContext;
+use crate::prelude::*;
 
 /// A topic as a request names it.
 #[derive(Clone, Copy, Debug)]

@@ -8,17 +8,10 @@
 
 use std::any::Any;
 
-use ottla_codec::messages::{
-    DescribeProducersResponse, ListOffsetsResponse, OffsetForLeaderEpochResponse, ProduceResponse,
-};
-use ottla_metadata::Image;
-use ottla_types::{
-    ErrorCode, NO_LEADER, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicId,
-    TopicPartitionId,
-};
+use ottla_types::{NO_LEADER, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::streak::Role;
-use crate::{api::fetch::FetchReply, share::ShareReply, topics::topic_ref::TopicRef};
+use crate::{api::fetch::FetchReply, prelude::*, share::ShareReply, topics::topic_ref::TopicRef};
 
 /// Returns the role for a `NOT_COORDINATOR` error. It is identified by the sum of the leader epochs of all
 /// partitions in the coordinators' topics, which changes whenever any coordinator moves.

@@ -154,7 +154,7 @@ fn floating(kind: &Kind, number: &Json) -> Option<Json> {
     let Json::Number(digits) = text::reprinted(number) else { return None };
     let double = digits.parse().ok().filter(|double: &f64| double.is_finite())?;
     Some(match (kind, digits.parse::<f32>()) {
-        (Kind::Float, Ok(float)) if float.is_finite() => text::float(float),
+        (Kind::Float, Ok(float)) if float.is_finite() => text::double(float),
         _ => text::double(double),
     })
 }

@@ -1,9 +1,13 @@
 //! Reproduces how Java handles JSON: it skips comments, and prints each number from its parsed value instead
 //! of its original text.
 
-use std::{borrow::Cow, fmt::LowerExp};
+use std::{
+    borrow::Cow,
+    fmt::{Debug, LowerExp},
+};
 
 use ottla_schema_format::{json::Json, tokens::string_len};
+use ottla_types::java_double;
 
 /// Returns the text with spaces in place of `//` and `/* */` comments. Lines and columns stay the same.
 pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
@@ -49,32 +53,11 @@ pub(crate) fn reprinted(value: &Json) -> Json {
     }
 }
 
-/// Returns a double as Java prints it. JSON has no numbers for NaN and infinity, so these are strings.
-pub(crate) fn double(value: f64) -> Json {
-    match value {
-        f64::INFINITY => Json::String("Infinity".into()),
-        f64::NEG_INFINITY => Json::String("-Infinity".into()),
-        _ if value.is_nan() => Json::String("NaN".into()),
-        _ => finite(&value),
-    }
-}
-
-/// Returns a float like [`double`], with only the digits that a float needs.
-pub(crate) fn float(value: f32) -> Json {
-    if value.is_finite() { finite(&value) } else { double(value.into()) }
-}
-
-/// Follows `Double.toString` of Java 19 and later. Earlier ones print more digits for a few numbers.
-fn finite(value: &dyn LowerExp) -> Json {
-    let shortest = format!("{value:e}");
-    let text = if shortest.contains('.') { shortest } else { format!("{value:.1e}") };
-    let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    if !(-3..7).contains(&exponent) {
-        return Json::Number(format!("{mantissa}E{exponent}"));
-    }
-    // Rust's `Debug` writes this range without an exponent, and with at least one digit after the point.
-    Json::Number(format!("{:?}", text.parse::<f64>().unwrap_or_default()))
+/// Returns a double or a float as Java prints it. JSON has no numbers for NaN and infinity, so these are
+/// strings.
+pub(crate) fn double(value: impl Into<f64> + Copy + Debug + LowerExp) -> Json {
+    let text = java_double(value);
+    if value.into().is_finite() { Json::Number(text) } else { Json::String(text) }
 }
 
 /// Returns the number in a string, as Java reads it. Hexadecimal numbers are not supported.

@@ -10,7 +10,7 @@ use ottla_schema_format::{
 use crate::{
     error::{AvroError, refuse},
     model::{Field, Kind, Model, TypeIndex},
-    text::{double, float},
+    text::double,
 };
 
 /// Maximum fields and items per byte of a payload, beyond [`FREE_VALUES`]. A payload with more is refused.
@@ -74,7 +74,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
             },
             Kind::Int => self.int().map(|it| self.print_json(|| of.number_json(it.into())))?,
             Kind::Long => self.long().map(|it| self.print_json(|| of.number_json(it)))?,
-            Kind::Float => self.take_array().map(|it| self.print_json(|| float(f32::from_le_bytes(it))))?,
+            Kind::Float => self.take_array().map(|it| self.print_json(|| double(f32::from_le_bytes(it))))?,
             Kind::Double => self.take_array().map(|it| self.print_json(|| double(f64::from_le_bytes(it))))?,
             Kind::Bytes => self.bytes().map(|bytes| self.print_json(|| of.bytes_json(bytes)))?,
             Kind::Fixed(size) => self.take(*size).map(|bytes| self.print_json(|| of.bytes_json(bytes)))?,

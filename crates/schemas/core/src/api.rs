@@ -154,7 +154,7 @@ impl<'a> RequestContext<'a> {
     fn body_members(&self) -> ApiResult<Members<'a>> {
         Members::parse(self.body).map_err(|error| {
             Code::BadRequest
-                .with_message(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
+                .with_message(format!("The body must be a JSON object: {:.200}.", error.to_string()))
         })
     }
 
@@ -162,10 +162,10 @@ impl<'a> RequestContext<'a> {
     fn check_capacity(&self, records: &[Record]) -> ApiResult<()> {
         let max = self.registry.settings.max_state_bytes;
         if self.registry.stats().bytes + batch_bytes(records) > max {
-            return Err(Code::NotPermitted.with_message(&format!(
+            return Code::NotPermitted.fail(format!(
                 "The registry has reached its limit of {max} bytes. Delete unused subjects permanently, or \
                  give it more memory."
-            )));
+            ));
         }
         Ok(())
     }
@@ -175,9 +175,9 @@ impl<'a> RequestContext<'a> {
     fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> ApiResult<Append> {
         debug_assert!(!records.is_empty(), "a change has at least one record");
         if batch_bytes(&records) > MAX_APPEND_BYTES {
-            return Err(Code::TooLarge.with_message(&format!(
+            return Code::TooLarge.fail(format!(
                 "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."
-            )));
+            ));
         }
         Ok(Append { expected_offset: self.expected_offset, records, response, audit, ..Append::default() })
     }

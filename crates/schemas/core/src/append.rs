@@ -47,6 +47,9 @@ pub struct Append {
     pub records: Vec<Record>,
     /// The response to send once the batch is committed. If `None`, the driver catches up and decides again.
     pub response: Option<Response>,
+    /// For one part of a large deletion, the response that describes all that is left. Once this part is
+    /// committed, the first such response replaces that of the last part.
+    pub whole_response: Option<Response>,
     /// The change in one line, for the audit log. Names are quoted and escaped.
     pub audit: String,
     /// Warnings about accepted schema changes that alter the meaning of values. The driver logs them once the

@@ -83,7 +83,7 @@ impl Config {
 
     /// Reads the body of a request. A setting that is not implemented is refused, unless it is null or empty.
     pub(crate) fn from_request(mut members: Members<'_>) -> ApiResult<Self> {
-        let invalid = |message: String| Code::InvalidConfig.with_message(&message);
+        let invalid = |message: String| Code::InvalidConfig.with_message(message);
         let mut word = |name, what, known: &[&'static str]| {
             let Some(word) = members.take::<String>(name).map_err(invalid)? else { return Ok(None) };
             let refuse = || invalid(format!("Invalid {what} '{word:.40}'. Use one of {}.", known.join(", ")));

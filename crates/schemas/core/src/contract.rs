@@ -41,7 +41,7 @@ impl Contract {
     pub(crate) fn from_request(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> ApiResult<Self> {
         let mut part = |name, code: Code, check: fn(&Value) -> Result<(), &'static str>| {
             let Some(json) = members.take_raw(name) else { return Ok(None) };
-            let refuse = |rule| code.with_message(&format!("The field '{name}' is not valid. {rule}."));
+            let refuse = |rule| code.with_message(format!("The field '{name}' is not valid. {rule}."));
             if json.len() > MAX_PART_BYTES {
                 return Err(refuse("It may have at most 64 KiB"));
             }

@@ -4,15 +4,13 @@
 //! byte of that limit, and works on only one large schema at a time. A parse then takes at most about a tenth
 //! of the budget, which comes from the reserve outside the memory pools.
 
-use std::{
-    cell::OnceCell,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::cell::OnceCell;
 
 use ottla_schema_format::{
     Invalid,
     limits::{MAX_STEPS, limit_parse_steps},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::parsed::{ParsedSchema, Source};
 
@@ -64,7 +62,7 @@ impl ParseLimit {
     ) -> Result<ParsedSchema, Invalid> {
         self.check_size(source)?;
         if source.bytes() > self.max_bytes / SMALL_SOURCES {
-            permit.0.get_or_init(|| self.large.lock().unwrap_or_else(PoisonError::into_inner));
+            permit.0.get_or_init(|| self.large.lock());
         }
         limit_parse_steps(self.max_bytes, || source.parse())
     }

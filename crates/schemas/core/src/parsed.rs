@@ -3,13 +3,14 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ops::Deref,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use ottla_avro::Avro;
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
 use ottla_schema_format::{Comparison, Form, Invalid, Policy, Schema, SchemaReference, limits::count_steps};
+use parking_lot::Mutex;
 
 use crate::{
     Settings,
@@ -147,12 +148,12 @@ impl Cache {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.entries().bytes
+        self.entries.lock().bytes
     }
 
     /// Returns the parsed schema, if the cache has it.
     pub(crate) fn get(&self, source: &Source) -> Option<Arc<ParsedSchema>> {
-        self.entries().parsed.get(source).cloned()
+        self.entries.lock().parsed.get(source).cloned()
     }
 
     /// Returns the cached schema, or parses and caches it. The cache is not locked while parsing.
@@ -166,7 +167,7 @@ impl Cache {
         }
         let parsed = Arc::new(self.limit.parse(&source, permit)?);
         let source = Arc::new(source);
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         if parsed.bytes() <= self.max_bytes && entries.parsed.insert(source.clone(), parsed.clone()).is_none()
         {
             entries.oldest_first.push_back(source);
@@ -178,9 +179,5 @@ impl Cache {
             entries.bytes -= entries.parsed.remove(&oldest).map_or(0, |dropped| dropped.bytes());
         }
         Ok(parsed)
-    }
-
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -87,7 +87,6 @@ impl Query {
 
 /// Parses `offset` or `limit`. Returns `None` for zero or a negative number, which selects the default.
 fn count(name: &str, value: &str) -> ApiResult<Option<usize>> {
-    let refuse =
-        |_| Code::BadRequest.with_message(&format!("The parameter '{name}' must be a whole number."));
+    let refuse = |_| Code::BadRequest.with_message(format!("The parameter '{name}' must be a whole number."));
     Ok(usize::try_from(value.parse::<i64>().map_err(refuse)?).ok().filter(|count| *count > 0))
 }

@@ -1,11 +1,9 @@
 //! The registry that the threads of a node share.
 
-use std::{
-    ops::Bound,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
-};
+use std::{ops::Bound, sync::Arc};
 
 use ottla_schema_format::Invalid;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::{
     Append, Decision, IdReservations, Permissions, Request, Response, State, Stats, api::RequestContext,
@@ -49,12 +47,12 @@ impl Registry {
     /// have missed a tombstone and must reload the topic. Gaps during a load are normal, but a load must take
     /// less time than `delete.retention.ms`.
     pub fn apply(&self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
-        self.state_mut().apply(offset, timestamp, key, value);
+        self.state.write().apply(offset, timestamp, key, value);
     }
 
     /// Advances the end offset past offsets that have no record to apply, such as those of a control batch.
     pub fn advance_to(&self, offset: i64) {
-        self.state_mut().advance_to(offset);
+        self.state.write().advance_to(offset);
     }
 
     /// Returns the offset after the last applied record.
@@ -124,10 +122,6 @@ impl Registry {
     }
 
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 }

@@ -106,7 +106,7 @@ impl Request {
         let find = |method| route(method, segments, context.as_deref().unwrap_or(DEFAULT_CONTEXT));
         let Some(route) = find(if method == "HEAD" { "GET" } else { method })? else {
             return Err(if METHODS.into_iter().any(|other| !matches!(find(other), Ok(None))) {
-                Code::WrongMethod.with_message(&format!("This path does not take the method {method:.20}."))
+                Code::WrongMethod.with_message(format!("This path does not take the method {method:.20}."))
             } else {
                 Code::UnknownPath
                     .with_message("The schema registry has no such path. In a subject, write / as %2F.")
@@ -195,7 +195,7 @@ fn route(method: &str, path: &[&str], context: &str) -> ApiResult<Option<Route>>
 fn context_name(text: &str) -> ApiResult<String> {
     let name = text.trim_matches(':');
     if name.contains(':') {
-        return Err(Code::InvalidSubject.with_message("A context name must not contain a colon."));
+        return Code::InvalidSubject.fail("A context name must not contain a colon.");
     }
     Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
 }
@@ -205,10 +205,8 @@ fn version_selector(text: &str) -> ApiResult<VersionSelector> {
         Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
         Ok(-1) => Ok(VersionSelector::Latest),
         _ if text.eq_ignore_ascii_case("latest") => Ok(VersionSelector::Latest),
-        _ => Err(Code::InvalidVersion.with_message(&format!(
-            "The version '{text:.40}' is not valid. Use 1 to {}, or 'latest'.",
-            i32::MAX
-        ))),
+        _ => Code::InvalidVersion
+            .fail(format!("The version '{text:.40}' is not valid. Use 1 to {}, or 'latest'.", i32::MAX)),
     }
 }
 

@@ -57,15 +57,20 @@ pub(crate) enum Code {
 
 impl Code {
     /// Builds the error response with this code and message.
-    pub(crate) fn with_message(self, message: &str) -> Response {
+    pub(crate) fn with_message(self, message: impl AsRef<str>) -> Response {
         let code = self as u16;
-        Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message)
+        Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message.as_ref())
+    }
+
+    /// Fails with that response.
+    pub(crate) fn fail<T>(self, message: impl AsRef<str>) -> ApiResult<T> {
+        Err(self.with_message(message))
     }
 }
 
 impl From<UnreadableState> for Response {
     fn from(error: UnreadableState) -> Self {
-        Code::NotPermitted.with_message(&format!("The schema registry refuses changes, because {error}."))
+        Code::NotPermitted.with_message(format!("The schema registry refuses changes, because {error}."))
     }
 }
 
@@ -98,7 +103,7 @@ impl Response {
         let resource =
             denied.topic.as_ref().map_or("the cluster".into(), |name| format!("the topic '{name}'"));
         let error =
-            Code::Forbidden.with_message(&format!("The user needs an ACL for {operation} on {resource}."));
+            Code::Forbidden.with_message(format!("The user needs an ACL for {operation} on {resource}."));
         Self { denied: Some(denied), ..error }
     }
 }

@@ -66,5 +66,5 @@ pub(crate) fn check_scope(scope: &str) -> ApiResult<()> {
     } else {
         return Ok(());
     };
-    Err(Code::InvalidSubject.with_message(&format!("The subject '{scope:.300}' is not valid. {rule}.")))
+    Code::InvalidSubject.fail(format!("The subject '{scope:.300}' is not valid. {rule}."))
 }

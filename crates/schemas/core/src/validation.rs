@@ -183,11 +183,8 @@ impl Field {
         index_buffer: &mut Indexes,
         budget: &mut Budget,
     ) -> Result<&LookupResult, Stop> {
-        let has_indexes = self
-            .lookups
-            .iter()
-            .find(|lookup_result| lookup_result.id == envelope.id)
-            .is_some_and(|it| it.has_indexes);
+        let has_indexes =
+            self.lookups.iter().find(|it| it.id == envelope.id).is_some_and(|it| it.has_indexes);
         let indexes =
             if has_indexes { envelope.message(index_buffer).map(|(indexes, _)| indexes) } else { None };
         let position =
@@ -219,12 +216,9 @@ impl Inspector for Validation<'_> {
     fn expects_long_work(&self, header: &BatchHeader) -> bool {
         let ratio = if header.compression() == Ok(Codec::None) { 1 } else { ASSUMED_RATIO };
         let records = usize::try_from(header.records_count).unwrap_or(0);
+        let bytes = header.size_in_bytes().saturating_mul(ratio);
         self.fields.iter().flatten().any(|field| field.settings.checks_payload)
-            && header
-                .size_in_bytes()
-                .saturating_mul(ratio)
-                .saturating_add(records.saturating_mul(RECORD_STEPS))
-                > QUICK_STEPS
+            && bytes.saturating_add(records.saturating_mul(RECORD_STEPS)) > QUICK_STEPS
     }
 
     fn begin(&mut self, may_take_long: bool) {

@@ -138,11 +138,8 @@ impl Service {
         body: Body,
     ) -> Result<(Vec<u8>, Option<Reservation>), Response> {
         if !head.headers.get(header::CONTENT_TYPE).is_none_or(is_body_type) {
-            return Err(Response::error(
-                415,
-                415,
-                &format!("Send the body with the Content-Type {CONTENT_TYPE}."),
-            ));
+            let message = format!("Send the body with the Content-Type {CONTENT_TYPE}.");
+            return Err(Response::error(415, 415, &message));
         }
         if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
             return Err(Response::too_large());
@@ -178,10 +175,8 @@ impl Service {
         let headers = http_response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind.unwrap_or(&CONTENT_TYPE)));
         if status == 401 {
-            headers.insert(
-                header::WWW_AUTHENTICATE,
-                HeaderValue::from_static("Basic realm=\"Schema registry\""),
-            );
+            let challenge = HeaderValue::from_static("Basic realm=\"Schema registry\"");
+            headers.insert(header::WWW_AUTHENTICATE, challenge);
         }
         http_response
     }

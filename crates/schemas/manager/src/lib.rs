@@ -181,22 +181,15 @@ impl SchemaRegistry {
 /// Logs the registry's address, and warns about authentication settings that may surprise the operator.
 fn report_start(dependencies: &RegistryDependencies, listener: &TcpListener) {
     let Ok(local) = listener.local_addr() else { return };
-    info!(
-        "The schema registry is at {}://{local}",
-        if dependencies.tls.is_some() { "https" } else { "http" }
-    );
-    match (
-        dependencies.authenticator.auth_methods().as_deref(),
-        &dependencies.replicas.config().schema_registry.login_listener,
-    ) {
+    let RegistryDependencies { authenticator, replicas, tls, .. } = dependencies;
+    info!("The schema registry is at {}://{local}", if tls.is_some() { "https" } else { "http" });
+    match (authenticator.auth_methods().as_deref(), &replicas.config().schema_registry.login_listener) {
         (Err(why), _) => warn!("No client can authenticate to the schema registry. {why}"),
         (Ok([AuthMethod::Open]), Some(name)) => warn!(
             "The schema registry does not authenticate clients, because the listener in \
              ottla.schema.registry.authentication.listener={name} does not"
         ),
-        (Ok([AuthMethod::Password { .. }, ..]), _)
-            if !local.ip().is_loopback() && dependencies.tls.is_none() =>
-        {
+        (Ok([AuthMethod::Password { .. }, ..]), _) if !local.ip().is_loopback() && tls.is_none() => {
             warn!(
                 "Passwords reach the schema registry without encryption. Set ottla.schema.registry.ssl.enable=true"
             )

@@ -1,6 +1,6 @@
 //! The metrics of the schema registry.
 
-use ottla_metrics::{Counter, Labels, MetricsSource, MetricsWriter};
+use ottla_metrics::{Counter, MetricsSource, MetricsWriter};
 
 use crate::Service;
 
@@ -42,15 +42,10 @@ impl MetricsSource for Service {
             .value(stats.skipped_records);
         text.counter("ottla_schema_registry_changes_total", "Changes that this node has stored")
             .value(self.counts.changes.get());
-        text.counter(
-            "ottla_schema_registry_refused_changes_total",
-            "Changes refused because of a cluster problem that an operator must fix",
-        )
-        .value(self.counts.refused_changes.get());
-        let mut responses =
-            text.counter("ottla_schema_registry_responses_total", "Responses by HTTP status class");
-        for (status, count) in ["2xx", "4xx", "5xx"].iter().zip(&self.counts.responses) {
-            responses.sample(&Labels::new(&[("status", status)]), count.get());
-        }
+        let help = "Changes refused because of a cluster problem that an operator must fix";
+        text.counter("ottla_schema_registry_refused_changes_total", help)
+            .value(self.counts.refused_changes.get());
+        text.counter("ottla_schema_registry_responses_total", "Responses by HTTP status class")
+            .by("status", ["2xx", "4xx", "5xx"].iter().zip(self.counts.responses.iter().map(Counter::get)));
     }
 }

@@ -66,15 +66,13 @@ fn busy() -> Response {
 impl Service {
     /// Returns the response to a request.
     pub(crate) async fn answer(&self, user_request: &Arc<UserRequest>) -> Response {
-        let response = match self
-            .loaded()
-            .and_then(|copy| copy.registry.try_fast_path(&user_request.request, &user_request.user))
-        {
+        let UserRequest { request, user, .. } = &**user_request;
+        let response = match self.loaded().and_then(|copy| copy.registry.try_fast_path(request, user)) {
             Some(response) => response,
             None => self.answer_slowly(user_request).boxed().await.unwrap_or_else(|refusal| refusal),
         };
         if let Some(denied) = &response.denied {
-            user_request.user.log_denial(denied);
+            user.log_denial(denied);
         }
         response
     }
@@ -86,9 +84,14 @@ impl Service {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut writer_guard = None;
         let mut own_id = None;
+        let mut whole_response = None;
         loop {
             let (copy, decision) = self.decide_when_current(user_request, own_id.as_ref(), deadline).await?;
             let append = match decision {
+                // A search has reached the work limit of one decision. The next one resumes it.
+                Decision::Respond(response) if response.status == 500 && Instant::now() < deadline => {
+                    continue;
+                }
                 Decision::Respond(response) => return Ok(response),
                 Decision::Append(append) => append,
             };
@@ -106,10 +109,11 @@ impl Service {
                 written = self.write_for(&user_request.user, &copy, &append).await;
             }
             let reason = match written {
-                Ok(()) => match append.response {
-                    Some(response) => return Ok(response),
-                    None => continue,
-                },
+                Ok(()) => {
+                    whole_response = whole_response.or(append.whole_response);
+                    let Some(response) = append.response else { continue };
+                    return Ok(whole_response.unwrap_or(response));
+                }
                 Err(WriteError::Conflict) => {
                     format!("Concurrent changes to {TOPIC} caused a conflict. Repeat the request")
                 }

@@ -41,7 +41,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use self::topics::Topics;
-use crate::{Service, TOPIC};
+use crate::{RegistryDependencies, Service, TOPIC};
 
 /// How long a batch waits for the copy to catch up before it gets a retriable error.
 const LONG_WAIT: Duration = Duration::from_secs(4);
@@ -193,12 +193,8 @@ impl Service {
                 continue;
             }
             info!("This broker reads {TOPIC}, because it checks the records of a topic");
-            let follow = internal_topic::follow(
-                &self,
-                &self.dependencies.image,
-                &self.dependencies.clock,
-                self.sweep(),
-            );
+            let RegistryDependencies { image, clock, .. } = &self.dependencies;
+            let follow = internal_topic::follow(&self, image, clock, self.sweep());
             // `run_rounds` serves the calls of `catch_up` by asking the leader of `_schemas` for its end
             // offset. It learns the leader from `follow`, which is therefore polled first.
             tokio::select! {

@@ -86,22 +86,15 @@ impl Rule {
             return Some(Self::Default);
         }
         let filter = part(4).map(java_pattern::whole);
-        let substitution = part(5).map(|pattern| {
+        let substitution = part(5).map(java_pattern::partial).transpose().ok()?.map(|pattern| {
             let replacement = part(6).unwrap_or_default().to_owned();
-            Some(Substitution {
-                pattern: java_pattern::partial(pattern).ok()?,
-                replacement,
-                is_global: part(7).is_some(),
-            })
+            Box::new(Substitution { pattern, replacement, is_global: part(7).is_some() })
         });
         Some(Self::Replace {
             parts: part(2)?.parse().ok()?,
             format: part(3)?.to_owned(),
             filter: filter.transpose().ok()?,
-            substitution: match substitution {
-                Some(substitution) => Some(Box::new(substitution?)),
-                None => None,
-            },
+            substitution,
             case: Case::of(part(8).unwrap_or_default()),
         })
     }

@@ -57,20 +57,23 @@ fn with_inputs<T>(
         None => None,
     };
     let jaas_file = jaas_file.as_ref().map(|(path, text)| FileText { path, text });
-    let files = ReadFile(read);
-    let memory = crate::memory_limit::find();
-    let Some(path) = file else {
-        return load(&ConfigSources { file: None, environment, overrides, jaas_file, files, memory })
-            .map_err(|errors: ConfigErrors| errors.to_string());
+    let sources = ConfigSources {
+        file: None,
+        environment,
+        overrides,
+        jaas_file,
+        files: ReadFile(read),
+        kubernetes_secrets: Some(super::kubernetes::read_secret),
+        memory: crate::memory_limit::find(),
     };
+    let Some(path) = file else { return load(&sources).map_err(|errors| errors.to_string()) };
     let path_text = path.to_string_lossy();
     let bytes = fs::read(path).map_err(|error| {
         format!("cannot read the configuration file {path_text}: {error}. Without a file argument, a cluster of one node starts")
     })?;
     let text = properties::decode(&bytes);
     let file = Some(FileText { path: &path_text, text: &text });
-    load(&ConfigSources { file, environment, overrides, jaas_file, files, memory })
-        .map_err(|errors| errors.to_string())
+    load(&ConfigSources { file, ..sources }).map_err(|errors| errors.to_string())
 }
 
 /// Reads a file for a config provider. Unlike `server.properties`, Kafka reads such files as UTF-8.

@@ -25,8 +25,9 @@ struct ReplayedMetadata {
     end: Offset,
 }
 
-/// Checks the metadata, as far as it can be read. Returns the configuration with the dynamic configs applied.
-pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> BrokerConfig {
+/// Checks the metadata, as far as it can be read. Returns the configuration with the dynamic configs applied,
+/// and the metadata.
+pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> (BrokerConfig, Image) {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let dir = Path::new(&static_config.dirs.metadata_log_dir).join(name);
     let mut replayed = ReplayedMetadata::default();
@@ -57,7 +58,7 @@ pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> Br
     let level = image.feature_level(feature::METADATA_VERSION);
     findings.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
     if static_config.is_controller && *end > 0 {
-        findings.warnings.extend(quorum_warning(static_config, quorum, image));
+        findings.warnings.extend(quorum_warning(static_config, quorum));
     }
     findings.errors.extend(dynamic_configs::refusals(&Arc::new(static_config.clone()), image));
     findings.warnings.extend(dynamic_configs::outdated(&Image::new(), image, usize::MAX));
@@ -68,7 +69,7 @@ pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> Br
         .violations
         .retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Unsupported));
     findings.warnings.extend(dynamic_configs::without_effect(&current, static_config));
-    current
+    (current, replayed.image)
 }
 
 /// True if a log directory has a partition of a topic.
@@ -146,22 +147,13 @@ fn unsupported_features(image: &Image) -> Vec<String> {
     image.features.iter().filter_map(problem).collect()
 }
 
-/// Returns a warning if moving this controller from Kafka to Ottla takes more than a restart.
-fn quorum_warning(config: &BrokerConfig, quorum: &Membership, image: &Image) -> Option<String> {
-    let is_static = quorum.kraft_version == 0;
-    let voters = if is_static { config.quorum.voters.len() } else { quorum.voters.len() };
-    if voters > 1 {
-        let level = image.feature_level(feature::METADATA_VERSION);
-        let is_old = is_static && Release::named("3.9").is_some_and(|needed| level < needed.level);
-        let first = if is_old { "upgrade Kafka and metadata.version to 3.9. Then " } else { "" };
-        return Some(format!(
-            "The quorum has {voters} voters, and controllers of Kafka and Ottla cannot share it. To replace \
-             Kafka's, {first}follow the steps for several controllers in docs/migration.md"
-        ));
-    }
-    (is_static && voters == 0 && is_only_voter(config)).then(|| {
-        "The quorum is static, but controller.quorum.voters is not set. Startup would make it dynamic, \
-         which Kafka before 3.9 cannot read. To keep a rollback possible, set controller.quorum.voters"
-            .to_owned()
+/// Returns a warning if moving this controller from Kafka to Ottla takes more than its own restart.
+fn quorum_warning(config: &BrokerConfig, quorum: &Membership) -> Option<String> {
+    let voters = if quorum.kraft_version == 0 { config.quorum.voters.len() } else { quorum.voters.len() };
+    (voters > 1).then(|| {
+        format!(
+            "The quorum has {voters} voters, and controllers of Kafka and Ottla cannot share it. To change \
+             the program, stop all controllers before you start the first (docs/migration.md)"
+        )
     })
 }

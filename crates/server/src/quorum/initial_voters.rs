@@ -73,6 +73,10 @@ fn is_own((host, port): &(String, u16), endpoints: &[VoterEndpoint]) -> bool {
     })
 }
 
+/// The file in `metadata.log.dir` where Kafka up to 4.3 keeps the bootstrap records. Later versions keep them
+/// in the bootstrap snapshot.
+pub(crate) const OLD_BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
+
 /// The bootstrap records of a new cluster, as chosen by formatting.
 pub(crate) struct BootstrapRecords {
     /// Feature levels, limited to those of this release. Unknown features and those with level 0 are left
@@ -97,17 +101,28 @@ impl BootstrapRecords {
 }
 
 /// Reads the first records of a new cluster from the bootstrap snapshot. `dir` is the directory of the
-/// metadata log. Without a snapshot, the cluster gets the features of this release.
+/// metadata log. Without such records there or in [`OLD_BOOTSTRAP_FILE`], the cluster gets the features of
+/// this release.
 pub(crate) fn bootstrap_records(dir: &Path) -> Result<BootstrapRecords> {
     let mut features = bootstrap_features();
     let mut others = Vec::new();
-    let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
-        Ok(batches) => batches,
-        Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-            return Ok(BootstrapRecords { features, others });
-        }
-        Err(error) => return Err(error.into()),
+    let mut batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
+        Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
     };
+    let old_file = dir.with_file_name(OLD_BOOTSTRAP_FILE);
+    if batches.iter().all(|batch| batch.header.is_control())
+        && let Ok(bytes) = std::fs::read(&old_file)
+    {
+        // The file outlives its purpose, so its corruption must not stop an existing cluster.
+        batches = checkpoint::parse(bytes.into()).unwrap_or_else(|error| {
+            tracing::warn!(
+                "{} is corrupt, which only matters for a new cluster: {error}",
+                old_file.display()
+            );
+            Vec::new()
+        });
+    }
     let mut formatted = Vec::new();
     for batch in batches.iter().filter(|batch| !batch.header.is_control()) {
         let entries = records::decode(batch, 0)

@@ -58,8 +58,8 @@ impl fmt::Display for BucketTopic {
 
 /// Returns the topics of the bucket, ordered by name.
 async fn inventory(bucket: &Bucket, client: &Client) -> Result<Vec<BucketTopic>, String> {
-    let tiered = notices::tiered_topics(bucket).await.map_err(|error| error.to_string())?;
-    let listed = notices::list(bucket).await.map_err(|error| error.to_string())?;
+    let tiered = notices::tiered_topics(bucket).await?;
+    let listed = notices::list(bucket).await?;
     let in_use = client.topics().await.map_err(|error| error.to_string())?;
     let in_use: BTreeMap<TopicId, String> = in_use.into_iter().map(|topic| (topic.id, topic.name)).collect();
     let mut topics = BTreeMap::new();
@@ -69,7 +69,7 @@ async fn inventory(bucket: &Bucket, client: &Client) -> Result<Vec<BucketTopic>,
             None => {
                 // The topic has no segments whose object names would show its name, so read the name from its
                 // description, the object that holds its settings.
-                let described = descriptions::read(bucket, id).await.map_err(|error| error.to_string())?;
+                let described = descriptions::read(bucket, id).await?;
                 described.and_then(Result::ok).map_or_else(|| UNKNOWN_NAME.to_owned(), |it| it.name)
             }
         };

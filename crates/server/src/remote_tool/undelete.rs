@@ -43,8 +43,7 @@ pub(super) async fn run(
         return Err(too_late(topic));
     }
     let partitions = count_partitions(bucket, topic).await?;
-    let description = descriptions::read(bucket, topic.id).await.map_err(|error| error.to_string())?;
-    let description = description.and_then(Result::ok);
+    let description = descriptions::read(bucket, topic.id).await?.and_then(Result::ok);
     let epoch = topic.notices.undelete_epoch(description.as_ref().map_or(0, |it| it.leader_epoch));
     let mut request = request(&topic.name, partitions, description.as_ref(), config);
     Undelete { topic_id: topic.id.0, epoch }.attach(&mut request);
@@ -65,9 +64,7 @@ pub(super) async fn run(
 
 /// Returns the number of partitions up to the last one with objects. Fails if there is none.
 async fn count_partitions(bucket: &Bucket, topic: &BucketTopic) -> Result<i32, String> {
-    let partitions =
-        scan::partitions(bucket, &topic.name, topic.id).await.map_err(|error| error.to_string())?;
-    let last = partitions.into_iter().max();
+    let last = scan::partitions(bucket, &topic.name, topic.id).await?.into_iter().max();
     last.map(|last| last.saturating_add(1))
         .ok_or_else(|| format!("topic {topic} has no segments in the bucket"))
 }

@@ -1,6 +1,6 @@
 //! `ottla storage format`: writes the identity of this node to its log directories.
 
-use std::path::Path;
+use std::{fs::File, io::Write as _, path::Path};
 
 use ottla_codec::{
     StrBytes,
@@ -11,7 +11,7 @@ use ottla_controller_core::{
     LATEST, MIN_RELEASE_FOR_ELR, MIN_RELEASE_FOR_SCRAM, RELEASES, Release, supported_features,
 };
 use ottla_metadata::{MetadataEntry, feature, records};
-use ottla_raft::{Membership, Voter, VoterEndpoint, write_bootstrap};
+use ottla_raft::{Membership, Voter, VoterEndpoint, checkpoint, write_bootstrap};
 use ottla_tools::{parse_feature, parse_release};
 use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};
 use rand::RngCore;
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     cli::{FormatArgs, InitialQuorum},
-    quorum::voter_endpoints,
+    quorum::{initial_voters::OLD_BOOTSTRAP_FILE, voter_endpoints},
 };
 
 /// Contents of the log directories of a new cluster.
@@ -38,18 +38,19 @@ struct FormatPlan {
     users: Vec<UserScramCredentialRecord>,
 }
 
-pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCore) -> CommandOutput {
-    let planned = release(args).and_then(|release| {
-        let features = features(args, release)?;
-        check_kraft_version(args)?;
-        let users = users(args, release, rng)?;
-        let (metadata_directory_id, quorum) = quorum(&args.quorum(), config, rng)?;
-        Ok(FormatPlan { metadata_directory_id, quorum, release, features, users })
-    });
-    match planned {
-        Ok(plan) => format(args, config, &plan, rng),
-        Err(message) => CommandOutput::failed(message),
-    }
+pub(super) fn run(
+    args: &FormatArgs,
+    config: &BrokerConfig,
+    rng: &mut dyn RngCore,
+    outcome: &mut CommandOutput,
+) -> Result<(), String> {
+    let release = release(args)?;
+    let features = features(args, release)?;
+    check_kraft_version(args)?;
+    let users = users(args, release, rng)?;
+    let (metadata_directory_id, quorum) = quorum(&args.quorum(), config, rng)?;
+    let plan = FormatPlan { metadata_directory_id, quorum, release, features, users };
+    format(args, config, &plan, rng, outcome)
 }
 
 /// Writes the bootstrap snapshot: the initial voters, features and users of the cluster.
@@ -61,7 +62,15 @@ fn bootstrap(dir: &str, plan: &FormatPlan) -> Result<(), String> {
         MetadataEntry::at_level(record, level)
     });
     let users = plan.users.iter().map(|user| MetadataEntry::at_level(user.clone(), level));
-    write_bootstrap_records(dir, &plan.quorum, &entries.chain(users).collect::<Vec<_>>())
+    let entries: Vec<_> = entries.chain(users).collect();
+    write_bootstrap_records(dir, &plan.quorum, &entries)?;
+    let at = SystemClock::new().wall();
+    let bytes =
+        checkpoint::assemble(&Membership::default(), [records::encode(&entries, at)?], at, at).concat();
+    let path = Path::new(dir).join(OLD_BOOTSTRAP_FILE);
+    let written =
+        File::create(&path).and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_all()));
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// Writes the bootstrap snapshot of the metadata directory `dir`.
@@ -82,8 +91,8 @@ fn format(
     config: &BrokerConfig,
     plan: &FormatPlan,
     rng: &mut dyn RngCore,
-) -> CommandOutput {
-    let mut outcome = CommandOutput::default();
+    outcome: &mut CommandOutput,
+) -> Result<(), String> {
     let mut dirs = Vec::new();
     let mut metas = Vec::new();
     for dir in directories(config) {
@@ -102,31 +111,19 @@ fn format(
             }
         }
     }
-    let fail = |mut outcome: CommandOutput, message: String| {
-        outcome.err.push_str(&format!("{message}\n"));
-        outcome.code = 1;
-        outcome
-    };
-    if let Err(message) = check_distinct(&dirs) {
-        return fail(outcome, message);
-    }
+    check_distinct(&dirs)?;
     if dirs.is_empty() {
-        return fail(outcome, "No available log directories to format.".into());
+        return Err("No available log directories to format.".into());
     }
-    if let Err(message) = common_cluster_id(&dirs, &metas, config.node_id, Some(&args.cluster_id)) {
-        return fail(outcome, message);
-    }
+    common_cluster_id(&dirs, &metas, config.node_id, Some(&args.cluster_id))?;
     let formatted = dirs.iter().zip(&metas).find(|(_, meta)| meta.is_some());
     if let Some((dir, _)) = formatted
         && !args.ignore_formatted
     {
-        return fail(
-            outcome,
-            format!(
-                "Log directory {dir} is already formatted. Use --ignore-formatted to ignore this directory and format \
-                 the others."
-            ),
-        );
+        return Err(format!(
+            "Log directory {dir} is already formatted. Use --ignore-formatted to ignore this directory and \
+             format the others."
+        ));
     }
     if metas.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
@@ -144,19 +141,15 @@ fn format(
         let directory_id = if is_metadata { plan.metadata_directory_id } else { random_id(rng) };
         // Write `meta.properties` last, so that the directory still counts as unformatted after a crash
         // before that.
-        let written = if is_metadata && config.is_controller { bootstrap(dir, plan) } else { Ok(()) };
-        let formatted =
-            written.and_then(|()| format_one(dir, &args.cluster_id, config.node_id, directory_id));
-        if let Err(message) = formatted {
-            return fail(outcome, message);
+        if is_metadata && config.is_controller {
+            bootstrap(dir, plan)?;
         }
+        format_one(dir, &args.cluster_id, config.node_id, directory_id)?;
     }
-    if args.accept_settings
-        && let Err(message) = super::join_check::accept(&config.dirs.metadata_log_dir)
-    {
-        return fail(outcome, message);
+    if args.accept_settings {
+        super::join_check::accept(&config.dirs.metadata_log_dir)?;
     }
-    outcome
+    Ok(())
 }
 
 /// Returns the release whose features the new cluster has. The default is the latest one.

@@ -17,20 +17,7 @@ use crate::quorum::initial_voters::is_only_voter;
 /// Explains where to find the id of an existing cluster.
 const FIND_CLUSTER_ID: &str = "It is the cluster.id in meta.properties of the cluster's other nodes";
 
-/// Identity of this process according to its log directories.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeIdentity {
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// Ids of the directories, in the order of `log.dirs`. `None` for an offline directory.
-    pub directory_ids: Vec<Option<Uuid>>,
-    /// Id of the directory with the metadata log.
-    pub metadata_directory_id: Option<Uuid>,
-    /// Directories that were formatted during this startup.
-    pub formatted: Vec<String>,
-}
-
-/// Reads the identity of the log directories at startup, and formats new ones.
+/// Checks the identity of the log directories at startup, formats new ones, and returns those.
 ///
 /// With `format_all`, every unformatted directory is formatted with the given cluster id. A node may choose a
 /// new id only if it is the only voter of its quorum. Without `format_all`, new directories are formatted
@@ -51,36 +38,27 @@ pub fn ensure_formatted(
     format_all: bool,
     cluster_id: Option<&str>,
     rng: &mut dyn RngCore,
-) -> Result<NodeIdentity, String> {
-    let ExaminedDirs { dirs, mut metas, cluster_id } = examine(config, format_all, cluster_id)?;
+) -> Result<Vec<String>, String> {
+    let ExaminedDirs { dirs, metas, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
-    add_missing_ids(&dirs, &mut metas, rng)?;
     let mut formatted = Vec::new();
-    for (at, dir) in dirs.iter().enumerate() {
-        if metas[at].is_some() {
-            continue;
-        }
-        match format_one(dir, &cluster_id, config.node_id, random_id(rng)).and_then(|()| read_one(dir)) {
-            Ok(meta) => {
-                metas[at] = meta;
-                formatted.push(dir.clone());
+    for (at, (dir, meta)) in dirs.into_iter().zip(metas).enumerate() {
+        let written = match meta {
+            Some(MetaProperties { directory_id: Some(_), .. }) => continue,
+            Some(meta) => {
+                let with_id = MetaProperties { directory_id: Some(random_id(rng)), ..meta };
+                with_id.write(Path::new(&dir)).map_err(|error| error.to_string())
             }
-            // Only the metadata directory is required. The broker logs later that another directory is
-            // offline.
-            Err(problem) if at == 0 => return Err(problem),
-            Err(_) => {}
+            None => {
+                format_one(&dir, &cluster_id, config.node_id, random_id(rng)).map(|()| formatted.push(dir))
+            }
+        };
+        // Only the metadata directory is required. The broker logs later that another directory is offline.
+        if at == 0 {
+            written?;
         }
     }
-    let id = |dir: &String| {
-        let at = dirs.iter().position(|known| known == dir)?;
-        metas[at].as_ref()?.directory_id
-    };
-    Ok(NodeIdentity {
-        cluster_id,
-        directory_ids: config.dirs.log_dirs.iter().map(id).collect(),
-        metadata_directory_id: id(&dirs[0]),
-        formatted,
-    })
+    Ok(formatted)
 }
 
 /// Returns the errors that [`ensure_formatted`] would report, and those that make a directory offline. Writes
@@ -184,25 +162,6 @@ fn examine(
         }
     };
     Ok(ExaminedDirs { dirs, metas, cluster_id })
-}
-
-/// Gives an id to each formatted directory without one, as Kafka does. Brokers need the ids to register.
-fn add_missing_ids(
-    dirs: &[String],
-    metas: &mut [Option<MetaProperties>],
-    rng: &mut dyn RngCore,
-) -> Result<(), String> {
-    for (at, (dir, meta)) in dirs.iter().zip(metas).enumerate() {
-        let Some(meta) = meta.as_mut().filter(|meta| meta.directory_id.is_none()) else { continue };
-        let with_id = MetaProperties { directory_id: Some(random_id(rng)), ..meta.clone() };
-        match with_id.write(Path::new(dir)) {
-            Ok(()) => *meta = with_id,
-            Err(error) if at == 0 => return Err(error.to_string()),
-            // Only the metadata directory is required. The broker logs later that the other one is offline.
-            Err(_) => {}
-        }
-    }
-    Ok(())
 }
 
 /// Rejects two paths that lead to the same directory. Without this check, opening it would fail later with

@@ -91,13 +91,10 @@ fn restore(
     let others = std::iter::repeat_with(|| random_id(rng));
     let ids: Vec<Uuid> = metadata_directory_id.into_iter().chain(others).take(paths.len()).collect();
     let log_dirs = paths.iter().zip(&ids).filter(|(path, _)| config.dirs.log_dirs.contains(path));
+    let other_nodes: BTreeSet<_> = args.brokers.iter().copied().filter(|id| *id != config.node_id).collect();
     let target = Target {
         node: config.node_id,
-        others: BTreeSet::from_iter(&args.brokers)
-            .into_iter()
-            .copied()
-            .filter(|id| *id != config.node_id)
-            .collect(),
+        others: other_nodes.into_iter().collect(),
         dirs: log_dirs.map(|(_, id)| *id).collect(),
         incarnation,
         now: clock.wall(),

@@ -63,8 +63,7 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
 pub(crate) fn credential_of(user: &PasswordCredentials, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
     let hash = if user.mechanism == SaslMechanism::ScramSha256 { Hash::Sha256 } else { Hash::Sha512 };
     let salt = random_salt(rng);
-    let salted = hash.salted_password(&user.password.0, &salt, MIN_ITERATIONS);
-    Credential::new(hash, &salted, &salt, MIN_ITERATIONS).record(hash, &user.username)
+    Credential::of_password(hash, &user.password.0, &salt, MIN_ITERATIONS).record(hash, &user.username)
 }
 
 fn random_salt(rng: &mut dyn RngCore) -> Vec<u8> {

@@ -10,6 +10,32 @@ struct Node {
     rng: StdRng,
 }
 
+/// What the directories contain after a start, and which of them it has formatted.
+#[derive(Debug)]
+struct Identity {
+    cluster_id: String,
+    directory_ids: Vec<Option<Uuid>>,
+    metadata_directory_id: Option<Uuid>,
+    formatted: Vec<String>,
+}
+
+fn ensure_formatted(
+    config: &BrokerConfig,
+    format_all: bool,
+    cluster_id: Option<&str>,
+    rng: &mut dyn RngCore,
+) -> Result<Identity, String> {
+    let formatted = identity::ensure_formatted(config, format_all, cluster_id, rng)?;
+    let read = |dir: &str| identity::read_one(dir).unwrap().unwrap();
+    let metadata = read(&config.dirs.metadata_log_dir);
+    Ok(Identity {
+        cluster_id: metadata.cluster_id,
+        directory_ids: config.dirs.log_dirs.iter().map(|dir| read(dir).directory_id).collect(),
+        metadata_directory_id: metadata.directory_id,
+        formatted,
+    })
+}
+
 impl Node {
     fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap(), rng: StdRng::seed_from_u64(1) }
@@ -58,7 +84,11 @@ impl Node {
 }
 
 fn load(path: &str) -> BrokerConfig {
-    load_config(Some(Path::new(path)), &[], &[]).unwrap().broker
+    load_config(Path::new(path), &[]).unwrap()
+}
+
+fn failed(message: &str) -> CommandOutput {
+    CommandOutput { err: format!("{message}\n"), code: 1, ..CommandOutput::default() }
 }
 
 fn printed(out: &str) -> CommandOutput {
@@ -85,17 +115,14 @@ fn formats_once_and_shows_the_result() {
     let again = node.format(&config, |_| ());
     let words = "Log directory @/a is already formatted. Use --ignore-formatted to ignore this directory and format \
                  the others.";
-    assert_eq!(again, CommandOutput::failed(words));
+    assert_eq!(again, failed(words));
     let ignored = node.format(&config, |args| args.ignore_formatted = true);
     assert_eq!(ignored, printed("All of the log directories are already formatted."));
     let other = node.format(&config, |args| {
         args.ignore_formatted = true;
         args.cluster_id = "other".into();
     });
-    assert_eq!(
-        other,
-        CommandOutput::failed("Invalid cluster.id in: @/a/meta.properties. Expected other, but read abc")
-    );
+    assert_eq!(other, failed("Invalid cluster.id in: @/a/meta.properties. Expected other, but read abc"));
 }
 
 #[test]
@@ -150,10 +177,7 @@ fn requires_the_first_controllers_of_a_quorum() {
         let text = text.to_owned();
         move |args: &mut FormatArgs| args.initial_controllers = Some(text)
     };
-    assert_eq!(
-        node.format(&named, initial("bad")),
-        CommandOutput::failed("No @ found in dynamic voter string.")
-    );
+    assert_eq!(node.format(&named, initial("bad")), failed("No @ found in dynamic voter string."));
     let formatted = node.format(&named, initial("1@127.0.0.1:9093:3Db5QLSqSZieL3rJBUUegA"));
     assert_eq!(formatted.code, 0, "{}", formatted.err);
     assert!(node.info(&named).out.contains("directory.id=3Db5QLSqSZieL3rJBUUegA"));

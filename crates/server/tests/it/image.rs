@@ -17,7 +17,8 @@ use crate::support::{
 };
 
 /// Directories in the image that the scripts name.
-const PLACES: [&str; 5] = ["/etc/kafka", "/etc/confluent", "/var/lib/kafka", "/mnt/shared", "/opt/kafka"];
+const PLACES: [&str; 6] =
+    ["/tmp/ottla-", "/etc/kafka", "/etc/confluent", "/var/lib/kafka", "/mnt/shared", "/opt/kafka"];
 
 /// The files of the image, as the Dockerfile places them.
 struct Image(NodeDir);
@@ -35,7 +36,7 @@ impl Drop for Container {
 impl Image {
     fn new() -> Self {
         let image = Self(NodeDir::new());
-        for directory in ["etc/kafka/docker", "etc/confluent/docker", "mnt/shared/config", "bin"] {
+        for directory in ["etc/kafka/docker", "etc/confluent/docker", "mnt/shared/config", "bin", "tmp"] {
             std::fs::create_dir_all(image.path(directory)).expect("an empty directory");
         }
         std::fs::create_dir_all(image.path("var/lib/kafka/data")).expect("an empty directory");
@@ -54,7 +55,10 @@ impl Image {
         for name in ["ottla", "kafka-storage"] {
             symlink(env!("CARGO_BIN_EXE_ottla"), image.path(&format!("bin/{name}"))).expect("a new link");
         }
-        symlink("/bin/true", image.path("bin/zookeeper-server-start")).expect("a new link");
+        let zookeeper = "../etc/kafka/docker/zookeeper-server-start";
+        symlink(zookeeper, image.path("bin/zookeeper-server-start")).expect("a new link");
+        // Tests that run at the same time cannot all listen on ZooKeeper's port.
+        symlink("/bin/true", image.path("bin/nc")).expect("a new link");
         image
     }
 
@@ -190,7 +194,9 @@ fn serves_when_started_by_node_testcontainers() {
 #[test]
 fn serves_when_started_by_dotnet_testcontainers() {
     // The module writes this comma if there are no further listeners.
-    let image = serves("bash", &format!("{ADVERTISE},\nexec /etc/kafka/docker/run"), None, WITH_ZOOKEEPER);
+    let script =
+        format!("zookeeper-server-start zookeeper.properties &\n{ADVERTISE},\nexec /etc/kafka/docker/run");
+    let image = serves("bash", &script, None, WITH_ZOOKEEPER);
     assert_eq!(image.cluster_id(), "5L6g3nShT-eMCtK--X86sw");
 }
 

@@ -54,10 +54,16 @@ impl LeaderEpochs {
     /// Records that `epoch` starts at `start`. Removes epochs that start at or after `start`, because they
     /// had no records. Returns false if `epoch` is not newer than the latest one.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        if epoch < 0 || start < 0 || self.latest().is_some_and(|(latest, _)| latest >= epoch) {
+        self.latest().is_none_or(|(latest, _)| latest < epoch) && self.overwrite(epoch, start)
+    }
+
+    /// Same as [`assign`](Self::assign), but also removes later epochs. The latest epoch keeps its start if
+    /// that is not after `start`. Returns true if the list changed.
+    pub fn overwrite(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
+        if epoch < 0 || start < 0 || self.latest().is_some_and(|(it, first)| it == epoch && first <= start) {
             return false;
         }
-        while self.latest().is_some_and(|(_, latest_start)| latest_start >= start) {
+        while self.latest().is_some_and(|(latest, first)| latest >= epoch || first >= start) {
             self.entries.pop();
         }
         // Most logs have only one epoch, but the first `push` would allocate space for four.
@@ -150,6 +156,17 @@ mod tests {
         assert_eq!(epochs().divergence(5, 12, 42), Some(EpochEnd { epoch: 4, end_offset: 30 }));
         assert_eq!(epochs().divergence(7, 42, 42), None);
         assert_eq!(epochs().divergence(9, 1, 42), Some(EpochEnd::UNKNOWN));
+    }
+
+    #[test]
+    fn removes_contradicting_entries_when_overwritten() {
+        let mut epochs = epochs();
+        assert!(!epochs.overwrite(7, 35));
+        assert!(!epochs.overwrite(-1, 35));
+        assert!(epochs.overwrite(5, 35));
+        assert_eq!(epochs.entries(), [(2, 0), (4, 10), (5, 35)]);
+        assert!(epochs.overwrite(6, 10));
+        assert_eq!(epochs.entries(), [(2, 0), (6, 10)]);
     }
 
     #[test]

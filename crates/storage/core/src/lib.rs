@@ -5,6 +5,7 @@
 //! to a follower. `ottla-storage` applies these rules when it opens or repairs a log, and the replica manager
 //! applies them while it appends, compacts and deletes records.
 
+pub mod checkpoint_files;
 pub mod compaction;
 mod epochs;
 pub mod journal;

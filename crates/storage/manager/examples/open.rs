@@ -60,13 +60,8 @@ fn build(path: &Path, partitions: i32, clock: &Arc<SystemClock>) {
         }
         if round == 35 {
             let before = clock.monotonic();
-            let report = dir.checkpoint().expect("checkpoints");
-            println!(
-                "checkpoint of {} logs: {} bytes, {:?}",
-                report.logs,
-                report.bytes,
-                clock.monotonic() - before
-            );
+            let changed = dir.checkpoint().expect("checkpoints");
+            println!("checkpoint of {changed} logs: {:?}", clock.monotonic() - before);
         }
     }
     println!(

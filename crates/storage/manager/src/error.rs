@@ -74,33 +74,13 @@ pub enum StorageError {
         /// The directory.
         path: PathBuf,
     },
-    /// The index store was written by a version of Ottla that uses a different format.
-    #[error("log dir {} has format {found}, but this version of Ottla reads only format {known}: {OTHER_VERSION}", path.display())]
-    OtherFormat {
-        /// The directory.
+    /// The index store or the journal was written by a version of Ottla that uses a different format.
+    #[error("{} {what}: {OTHER_VERSION}", path.display())]
+    OtherVersion {
+        /// The log directory or the journal.
         path: PathBuf,
-        /// The index store's format number.
-        found: u32,
-        /// The format that this version reads.
-        known: u32,
-    },
-    /// The journal was written by a version of Ottla that uses a different format.
-    #[error("the journal {} has format {found}, but this version of Ottla reads only format {known}: {OTHER_VERSION}", path.display())]
-    OtherJournalFormat {
-        /// The file.
-        path: PathBuf,
-        /// Its format number.
-        found: u32,
-        /// The format that this version reads.
-        known: u32,
-    },
-    /// The index store has a column family that only a newer version of Ottla can have created.
-    #[error("the index store of log dir {} has the column family {family:?}, which this version of Ottla does not know: {OTHER_VERSION}", path.display())]
-    UnknownFamily {
-        /// The directory.
-        path: PathBuf,
-        /// Name of the column family.
-        family: String,
+        /// Description of the difference.
+        what: String,
     },
     /// `meta.properties` has a version that Ottla does not read.
     #[error("cannot use {}: {what}", path.display())]
@@ -236,6 +216,12 @@ impl StorageError {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }
 
+    /// Returns the error for a file or directory whose format `found` is not the `known` one.
+    pub(crate) fn other_format(path: &Path, found: u32, known: u32) -> Self {
+        let what = format!("has format {found}, but this version of Ottla reads only format {known}");
+        Self::OtherVersion { path: path.to_path_buf(), what }
+    }
+
     /// Wraps an error of the operating system: `.map_err(StorageError::io("rename", &path))`.
     pub(crate) fn io(op: impl Into<Operation>, path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { op: op.into(), path: path.as_ref().to_path_buf(), source }
@@ -246,7 +232,15 @@ impl StorageError {
         op: impl Into<Operation>,
         path: impl AsRef<Path>,
     ) -> impl FnOnce(rustix::io::Errno) -> Self {
-        move |errno| Self::Io { op: op.into(), path: path.as_ref().to_path_buf(), source: errno.into() }
+        move |errno| Self::io(op, path)(errno.into())
+    }
+}
+
+/// Returns `None` in place of the error that a file or directory does not exist.
+pub(crate) fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
 }
 

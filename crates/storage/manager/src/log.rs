@@ -39,7 +39,6 @@ pub(crate) mod append;
 pub(crate) mod checkpoint;
 pub(crate) mod delete_segments;
 pub(crate) mod dir_state;
-pub(crate) mod epochs;
 mod high_watermarks;
 pub(crate) mod journaling;
 pub(crate) mod log_start;
@@ -165,7 +164,7 @@ impl Log {
     /// same for the epochs of its batches. The next checkpoint writes `leader-epoch-checkpoint`.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         let mut state = self.reader.state.write();
-        if epochs::assign(&mut state.epochs, epoch, start) {
+        if state.epochs.overwrite(epoch, start) {
             state.epochs_changed = true;
             drop(state);
             self.reader.mark_dirty();

@@ -18,7 +18,7 @@ use std::{
     },
 };
 
-use ottla_types::{Clock, METADATA_TOPIC, TopicId};
+use ottla_types::{Clock, METADATA_TOPIC, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
@@ -52,7 +52,7 @@ use crate::{
     },
 };
 
-pub use self::{checkpointing::CheckpointReport, group_commit::JournalWrite};
+pub use self::group_commit::JournalWrite;
 
 mod checkpointing;
 mod group_commit;
@@ -276,19 +276,21 @@ impl LogDir {
                 (Some(first), Some(future)) if first.partition == location.partition => {
                     let from = self.shared.path.join(future);
                     tracing::warn!(path = %from.display(), "removing a second copy of the partition in this log dir");
-                    let unique = self.shared.unique_dir_suffix(TopicId::ZERO);
-                    let to = self.shared.path.join(names::retired_dir(
-                        &location.partition,
-                        unique,
-                        RetiredDirKind::Delete,
-                    ));
-                    fs::rename(&from, &to).map_err(StorageError::io("rename", &from))?;
-                    self.shared.deleter.delete(to, Vec::new());
+                    self.delete_dir(&from, &location.partition, TopicId::ZERO)?;
                 }
                 _ => kept.push(location),
             }
         }
         *locations = kept;
+        Ok(())
+    }
+
+    /// Deletes a directory that is not an open log in the background. If the deletion is interrupted, the
+    /// `-delete` suffix makes the next startup finish it.
+    fn delete_dir(&self, dir: &Path, name: &TopicPartition, topic_id: TopicId) -> Result<(), StorageError> {
+        let to = self.shared.retired_path(name, topic_id, RetiredDirKind::Delete);
+        fs::rename(dir, &to).map_err(StorageError::io("rename", dir))?;
+        self.shared.deleter.delete(to, Vec::new());
         Ok(())
     }
 

@@ -16,6 +16,7 @@
 //! - `loader` defines the callbacks through which the caller receives the logs.
 
 mod cleanup;
+mod epochs;
 pub(crate) mod examine;
 mod header_repair;
 pub(crate) mod load;

@@ -278,8 +278,7 @@ impl Store {
         if !refuses_writes.load(Ordering::Acquire) {
             return Ok(());
         }
-        let space = rustix::fs::statvfs(path).map_err(StorageError::os("read the free space of", path))?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < min_free_bytes {
+        if crate::disk::space::space(path)?.1 < min_free_bytes {
             return Err(self.disk_full());
         }
         let mut db = db.write();
@@ -454,12 +453,6 @@ impl Changes<'_> {
             return Err(store.disk_full());
         }
         store.with_db(|db| db.write_opt(self.batch, &options))
-    }
-}
-
-impl std::fmt::Debug for Changes<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Changes").field("len", &self.batch.len()).finish_non_exhaustive()
     }
 }
 

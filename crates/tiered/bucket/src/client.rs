@@ -12,7 +12,7 @@ use object_store::{
 };
 use ottla_types::Millis;
 
-use crate::{ObjectInfo, error::Cause};
+use crate::{ObjectInfo, directory::file_path, error::Cause};
 
 /// The client of a store.
 pub(crate) struct Client {
@@ -31,12 +31,6 @@ pub(crate) enum WriteTarget<'a> {
     NewObject,
     /// A part of a multipart upload. Part numbers begin at 0.
     Part { upload: &'a str, number: usize },
-}
-
-/// Converts a name without changing it. `Path::from` would escape some characters, which Kafka's plug-in does
-/// not do.
-fn path(name: &str) -> Result<Path, Cause> {
-    Path::parse(name).map_err(|_| Cause::InvalidName)
 }
 
 fn object_info(object: &ObjectMeta) -> ObjectInfo {
@@ -74,6 +68,12 @@ impl Client {
         Self { objects: store.clone(), multipart: Some(store) }
     }
 
+    /// Converts a name. `Path::from` would escape some characters, which Kafka's plug-in does not do.
+    fn path(&self, name: &str) -> Result<Path, Cause> {
+        let path = if self.multipart.is_some() { Path::parse(name) } else { Path::parse(file_path(name)) };
+        path.map_err(|_| Cause::InvalidName)
+    }
+
     fn multipart(&self) -> Result<&dyn MultipartStore, Cause> {
         self.multipart.as_deref().ok_or_else(|| Cause::Unexpected("a directory has no parts".to_owned()))
     }
@@ -85,16 +85,14 @@ impl Client {
         target: WriteTarget<'_>,
         bytes: Bytes,
     ) -> Result<String, Cause> {
-        let path = path(name)?;
+        let path = self.path(name)?;
         let mode = match target {
             WriteTarget::Object => PutMode::Overwrite,
             WriteTarget::NewObject => PutMode::Create,
             WriteTarget::Part { upload, number } => {
-                return Ok(self
-                    .multipart()?
-                    .put_part(&path, &upload.to_owned(), number, bytes.into())
-                    .await?
-                    .content_id);
+                let part =
+                    self.multipart()?.put_part(&path, &upload.to_owned(), number, bytes.into()).await?;
+                return Ok(part.content_id);
             }
         };
         self.objects.put_opts(&path, bytes.into(), mode.into()).await?;
@@ -103,30 +101,30 @@ impl Client {
 
     /// Begins a multipart upload to a store that is a directory.
     pub(crate) async fn begin_file(&self, name: &str) -> Result<Box<dyn MultipartUpload>, Cause> {
-        Ok(self.objects.put_multipart(&path(name)?).await?)
+        Ok(self.objects.put_multipart(&self.path(name)?).await?)
     }
 
     /// Returns the id of a new multipart upload.
     pub(crate) async fn begin(&self, name: &str) -> Result<String, Cause> {
-        Ok(self.multipart()?.create_multipart(&path(name)?).await?)
+        Ok(self.multipart()?.create_multipart(&self.path(name)?).await?)
     }
 
     pub(crate) async fn complete(&self, name: &str, upload: &str, parts: Vec<String>) -> Result<(), Cause> {
         let parts = parts.into_iter().map(|content_id| PartId { content_id }).collect();
-        self.multipart()?.complete_multipart(&path(name)?, &upload.to_owned(), parts).await?;
+        self.multipart()?.complete_multipart(&self.path(name)?, &upload.to_owned(), parts).await?;
         Ok(())
     }
 
     pub(crate) async fn abort(&self, name: &str, upload: &str) -> Result<(), Cause> {
-        Ok(self.multipart()?.abort_multipart(&path(name)?, &upload.to_owned()).await?)
+        Ok(self.multipart()?.abort_multipart(&self.path(name)?, &upload.to_owned()).await?)
     }
 
     pub(crate) async fn head(&self, name: &str) -> Result<ObjectInfo, Cause> {
-        Ok(object_info(&self.objects.head(&path(name)?).await?))
+        Ok(ObjectInfo { name: name.to_owned(), ..object_info(&self.objects.head(&self.path(name)?).await?) })
     }
 
     async fn open(&self, name: &str, range: Option<Range<u64>>) -> Result<GetResult, Cause> {
-        Ok(self.objects.get_opts(&path(name)?, GetOptions::new().with_range(range)).await?)
+        Ok(self.objects.get_opts(&self.path(name)?, GetOptions::new().with_range(range)).await?)
     }
 
     pub(crate) async fn get(&self, name: &str, max: u64) -> Result<Bytes, Cause> {
@@ -165,7 +163,7 @@ impl Client {
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Cause> {
-        Ok(self.objects.delete(&path(name)?).await?)
+        Ok(self.objects.delete(&self.path(name)?).await?)
     }
 
     /// Lists the objects below a directory, page by page. `after` is only a hint that lets the store skip the
@@ -175,20 +173,19 @@ impl Client {
         directory: &str,
         after: &str,
     ) -> Result<BoxStream<'static, Result<ObjectInfo, Cause>>, Cause> {
-        let below = path(directory)?;
+        let below = self.path(directory)?;
         let below = (!directory.is_empty()).then_some(&below);
-        // A start offset saves nothing in a file system, which has to read all names anyway.
-        let objects = if after.is_empty() || self.multipart.is_none() {
+        let objects = if after.is_empty() {
             self.objects.list(below)
         } else {
-            self.objects.list_with_offset(below, &path(after)?)
+            self.objects.list_with_offset(below, &self.path(after)?)
         };
         Ok(objects.map_ok(|object| object_info(&object)).err_into().boxed())
     }
 
     /// Returns the subdirectories of a directory, each with a trailing slash.
     pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Cause> {
-        let path = path(directory)?;
+        let path = self.path(directory)?;
         let listing = self.objects.list_with_delimiter((!directory.is_empty()).then_some(&path)).await?;
         Ok(listing.common_prefixes.iter().map(|name| format!("{name}/")).collect())
     }

@@ -20,7 +20,7 @@ mod upload;
 mod write;
 
 use std::{
-    fmt, io,
+    fmt,
     ops::Range,
     sync::{Arc, Weak, atomic::Ordering},
 };
@@ -126,11 +126,8 @@ impl Bucket {
     /// # Errors
     /// If the store fails or stalls. The object may have been written anyway.
     pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
-        self.store.modifying_request(
-            "write",
-            name,
-            self.store.write(name, WriteTarget::Object, bytes).map_ok(drop),
-        )
+        let write = self.store.write(name, WriteTarget::Object, bytes).map_ok(drop);
+        self.store.modifying_request("write", name, write)
     }
 
     /// Writes a small object unless it already exists. Returns true if the object contains `bytes`
@@ -222,21 +219,20 @@ impl Bucket {
     ///
     /// # Errors
     /// The first failure of the store. The remaining objects are not deleted.
-    pub fn delete<'a>(&'a self, names: &'a [&'a str]) -> BoxFuture<'a, Result<(), BucketError>> {
+    pub fn delete<'a>(
+        &'a self,
+        names: &'a [impl AsRef<str> + Sync],
+    ) -> BoxFuture<'a, Result<(), BucketError>> {
         Box::pin(async move {
             for name in names {
+                let name = name.as_ref();
                 let deleted =
                     self.store.modifying_request("delete", name, self.store.client.delete(name)).await;
                 deleted.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
-                if let Some(root) = self.store.root.clone() {
-                    let owned_name = (*name).to_owned();
-                    let cleanup = tokio::task::spawn_blocking(move || {
-                        directory::clean_up_after_delete(&root, &owned_name)
-                    });
-                    self.store
-                        .request("delete", name, async { Ok(cleanup.await.map_err(io::Error::other)??) })
-                        .await?;
-                }
+                let owned_name = name.to_owned();
+                let cleanup =
+                    self.store.in_root(move |root| directory::clean_up_after_delete(root, &owned_name));
+                self.store.request("delete", name, cleanup).await?;
             }
             Ok(())
         })
@@ -260,9 +256,8 @@ impl Bucket {
         prefix: &'a str,
         after: &'a str,
     ) -> BoxFuture<'a, Result<Vec<ObjectInfo>, BucketError>> {
-        Box::pin(
-            self.store.list(prefix, after).map_err(move |cause| self.store.error("list", prefix, &cause)),
-        )
+        let listing = self.store.list(prefix, after);
+        Box::pin(listing.map_err(move |cause| self.store.error("list", prefix, &cause)))
     }
 
     /// Lists the directories whose names begin with `prefix`, up to the next slash. Returns their full names,
@@ -274,11 +269,8 @@ impl Bucket {
         &'a self,
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<Vec<String>, BucketError>> {
-        Box::pin(
-            self.store
-                .list_directories(prefix)
-                .map_err(move |cause| self.store.error("list", prefix, &cause)),
-        )
+        let listing = self.store.list_directories(prefix);
+        Box::pin(listing.map_err(move |cause| self.store.error("list", prefix, &cause)))
     }
 }
 

@@ -39,11 +39,8 @@ impl Bucket {
         let store = &self.store;
         self.expect_text(name, 0).await?;
         if !self.list(directory).await?.iter().any(|object| object.name == name) {
-            return Err(store.error(
-                "list",
-                name,
-                &Cause::Unexpected("the listing lacks the new object".to_owned()),
-            ));
+            let cause = Cause::Unexpected("the listing lacks the new object".to_owned());
+            return Err(store.error("list", name, &cause));
         }
         let second_create =
             store.with_timeout(store.write(name, WriteTarget::NewObject, Bytes::from_static(TEXT))).await;

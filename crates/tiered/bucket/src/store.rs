@@ -17,6 +17,7 @@ use tokio::sync::OnceCell;
 use crate::{
     BucketError, ObjectInfo, Verification,
     client::Client,
+    directory::{self, is_valid_name},
     error::Cause,
     limiter::Limiter,
     settings,
@@ -32,8 +33,8 @@ const INITIAL_LARGE_WRITES: usize = 32;
 /// Upper bound for the timeout. A longer setting is capped, because it could overflow a deadline.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Maximum length of a file's name in bytes. Writes with a longer one fail.
-const MAX_FILE_NAME_BYTES: usize = 255;
+/// Number of files that a listing examines within one timeout.
+const FILES_PER_STEP: usize = 1024;
 
 /// The state that a bucket shares with its uploads.
 pub(crate) struct Store {
@@ -64,10 +65,9 @@ impl Store {
         let test_name = format!("{}ottla-checksum-test", config.prefix);
         let client = settings::open(config, timeout, on_retry)
             .and_then(|client| is_valid_name(&test_name).then_some(client).ok_or(Cause::InvalidName));
-        let root = if let StoreLocation::Directory(root) = &config.location {
-            Some(root.as_path().into())
-        } else {
-            None
+        let root = match &config.location {
+            StoreLocation::Directory(root) => Some(root.as_path().into()),
+            _ => None,
         };
         let verification = root.is_some().then_some(Verification::FileSystem);
         Ok(Self {
@@ -140,58 +140,68 @@ impl Store {
         BucketError::new(&format!("{verb} {}{}", self.url, name.escape_debug()), cause, &self.secrets)
     }
 
-    /// Validates and returns the directory part of a prefix. An empty name stands for the whole bucket.
-    async fn directory_of<'a>(&self, prefix: &'a str) -> Result<&'a str, Cause> {
-        let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
-        if !directory.is_empty() && !is_valid_name(directory) {
-            return Err(Cause::InvalidName);
-        }
-        self.with_timeout(self.check_root()).await.map(|()| directory)
+    /// Runs `work` with the root on a blocking thread. Returns the default unless the store is a directory.
+    pub(crate) async fn in_root<T: Default + Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Cause> {
+        let Some(root) = self.root.clone() else { return Ok(T::default()) };
+        let work = tokio::task::spawn_blocking(move || work(&root));
+        self.with_timeout(async { Ok(work.await.map_err(io::Error::other)??) }).await
     }
 
     /// Fails if the store is a directory that does not exist. If its file system is not mounted, a broker
     /// would otherwise write objects that no other broker can see.
     pub(crate) async fn check_root(&self) -> Result<(), Cause> {
-        let Some(root) = self.root.clone() else { return Ok(()) };
-        let exists =
-            tokio::task::spawn_blocking(move || root.try_exists()).await.map_err(io::Error::other)??;
-        if exists { Ok(()) } else { Err(Cause::NoRoot) }
+        let is_missing = self.in_root(|root| Ok(!root.try_exists()?)).await?;
+        if is_missing { Err(Cause::NoRoot) } else { Ok(()) }
     }
 
-    /// True if the store is a directory and the prefix is too long for any file name. Listing such a prefix
-    /// returns nothing instead of an error, so that a topic with a long name cannot make a restore or an
-    /// election fail.
-    fn is_too_long(&self, prefix: &str) -> bool {
-        self.root.is_some() && prefix.split('/').any(|part| part.len() > MAX_FILE_NAME_BYTES)
+    /// Validates and returns the part of a prefix up to and including its last slash.
+    async fn directory_of<'a>(&self, prefix: &'a str) -> Result<&'a str, Cause> {
+        let directory = &prefix[..prefix.rfind('/').map_or(0, |at| at + 1)];
+        if directory.strip_suffix('/').is_some_and(|name| !is_valid_name(name)) {
+            return Err(Cause::InvalidName);
+        }
+        self.check_root().await.map(|()| directory)
+    }
+
+    /// Returns those [`directory::children`] of a directory that begin with `prefix`.
+    async fn children(&self, name: String, prefix: &str) -> Result<Vec<String>, Cause> {
+        let list = move |root: &Path| directory::children(&root.join(directory::file_path(&name)), &name);
+        Ok(self.in_root(list).await?.into_iter().filter(|name| name.starts_with(prefix)).collect())
     }
 
     pub(crate) async fn list(&self, prefix: &str, after: &str) -> Result<Vec<ObjectInfo>, Cause> {
-        if self.is_too_long(prefix) {
-            return Ok(Vec::new());
+        let directory = self.directory_of(prefix).await?;
+        if self.root.is_none() {
+            let mut listed: Vec<_> = self.client.list(directory, after)?.try_collect().await?;
+            listed.retain(|object| object.name.starts_with(prefix) && *object.name > *after);
+            return Ok(listed);
         }
-        let mut objects = self.client.list(self.directory_of(prefix).await?, after)?;
         let mut listed = Vec::new();
-        while let Some(object) = self.with_timeout(objects.try_next()).await? {
-            if object.name.starts_with(prefix) && *object.name > *after {
-                listed.push(object);
+        let mut directories = vec![directory.to_owned()];
+        while let Some(directory) = directories.pop() {
+            let mut names = self.children(directory, prefix).await?;
+            directories.extend(names.extract_if(.., |name| name.ends_with('/')));
+            // Examining a file takes far longer than reading its name.
+            names.retain(|name| **name > *after);
+            for names in names.chunks(FILES_PER_STEP) {
+                let names = names.to_vec();
+                listed.extend(self.in_root(|root| directory::describe(root, names)).await?);
             }
         }
         Ok(listed)
     }
 
     pub(crate) async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, Cause> {
-        if self.is_too_long(prefix) {
-            return Ok(Vec::new());
-        }
-        let mut names = self.with_timeout(self.client.directories(self.directory_of(prefix).await?)).await?;
-        names.retain(|name| name.starts_with(prefix));
+        let directory = self.directory_of(prefix).await?;
+        let mut names = match self.root {
+            Some(_) => self.children(directory.to_owned(), prefix).await?,
+            None => self.client.directories(directory).await?,
+        };
+        names.retain(|name| name.starts_with(prefix) && name.ends_with('/'));
         names.sort_unstable();
         Ok(names)
     }
-}
-
-/// True if all stores keep the name unchanged, and it cannot escape from a root directory.
-fn is_valid_name(name: &str) -> bool {
-    !name.contains(|c: char| c.is_ascii_control())
-        && name.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }

@@ -133,12 +133,43 @@ async fn names_the_error_when_object_is_missing_or_short() {
 
 #[tokio::test]
 #[cfg(target_os = "linux")]
-async fn blames_the_file_when_its_name_is_not_utf8() {
+async fn skips_files_when_no_object_can_have_their_names() {
     use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _};
     let (_parent, root, bucket) = directory();
     fs::write(root.join(OsStr::from_bytes(b"odd\xff")), b"").expect("written");
-    let error = bucket.list("").await.expect_err("the name is invalid").to_string();
-    assert!(error.contains("odd") && error.ends_with("Rename or delete that object"), "{error}");
+    fs::create_dir(root.join("line\nbreak")).expect("created");
+    bucket.put("a/b", Bytes::new()).await.expect("written");
+    assert_eq!(bucket.list("").await.expect("listed").len(), 1);
+    assert_eq!(bucket.list_directories("").await.expect("listed"), ["a/"]);
+}
+
+#[tokio::test]
+async fn examines_no_file_before_the_start_of_a_listing() {
+    let (_parent, root, bucket) = directory();
+    bucket.put("a/2", Bytes::new()).await.expect("written");
+    std::os::unix::fs::symlink("1", root.join("a/1")).expect("linked");
+    bucket.list("a/").await.expect_err("the link points to itself");
+    assert_eq!(bucket.list_after("a/", "a/1").await.expect("listed").len(), 1);
+}
+
+#[tokio::test]
+async fn stores_objects_when_a_part_of_their_names_is_too_long_for_a_file() {
+    let (_parent, root, bucket) = directory();
+    let topics = [(255, 'a'), (272, 'b'), (272, 'c'), (500, 'd')];
+    let topics = topics.map(|(bytes, last)| format!("c/{}{last}/", "x".repeat(bytes - 1)));
+    for topic in &topics {
+        bucket.put(&format!("{topic}0/log"), Bytes::from("ab")).await.expect("written");
+    }
+    assert_eq!(bucket.list_directories("c/").await.expect("listed"), topics);
+    assert_eq!(bucket.list("").await.expect("listed").len(), topics.len());
+    for topic in &topics {
+        let name = format!("{topic}0/log");
+        let object = bucket.head(&name).await.expect("checked").expect("an object");
+        assert_eq!(bucket.list(topic).await.expect("listed"), [object]);
+        assert_eq!(bucket.get(&name, 2).await.expect("read"), "ab");
+        bucket.delete(&[&name]).await.expect("deleted");
+    }
+    assert!(is_empty(&root));
 }
 
 #[tokio::test]

@@ -59,15 +59,8 @@ impl SegmentRecord {
     pub fn change(segment: &RemoteSegment, state: SegmentState, broker: NodeId, at: Millis) -> Self {
         let RemoteSegment { id, partition, .. } = *segment;
         let custom = segment.custom.clone();
-        Self::Changed(SegmentStateChange {
-            id,
-            topic: Arc::clone(&segment.topic),
-            partition,
-            state,
-            custom,
-            broker,
-            at,
-        })
+        let topic = Arc::clone(&segment.topic);
+        Self::Changed(SegmentStateChange { id, topic, partition, state, custom, broker, at })
     }
 
     /// Returns the record that starts the deletion of a segment which the log start has not passed. Unlike an

@@ -212,7 +212,7 @@ fn read_into(
 }
 
 /// Waits until uploads are within their quota (KIP-956), and then counts `bytes` against it.
-async fn take_quota(shared: &JobContext, bytes: usize) {
+pub(crate) async fn take_quota(shared: &JobContext, bytes: usize) {
     loop {
         let config = shared.replicas.config();
         let now = shared.clock.ticks();

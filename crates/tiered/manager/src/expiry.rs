@@ -78,13 +78,10 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     // infer a higher log start from their deletion.
     let mut retired = retirements(&obsolete, replica.view().log_start, shared.clock.wall());
     retired.retain(|record| !shared.metadata.has_record(record));
-    leadership.run_while_current(shared.metadata.write(&retired, &|| leadership.is_current())).await?;
-    leadership
-        .run_while_current(delete(shared, &obsolete, "the log does not need it any more", &|| {
-            leadership.is_current()
-        }))
-        .await
-        .and(checked)
+    let is_current = || leadership.is_current();
+    leadership.run_while_current(shared.metadata.write(&retired, &is_current)).await?;
+    let deletion = delete(shared, &obsolete, "the log does not need it any more", &is_current);
+    leadership.run_while_current(deletion).await.and(checked)
 }
 
 /// Returns the records that move segments to `state`, unless the topic has them already.
@@ -179,7 +176,7 @@ pub(crate) async fn delete_objects(
     shared.owner.confirm_deletions().await?;
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(names) => {
-            shared.bucket.delete(&names.in_deletion_order().each_ref().map(String::as_str)).await?;
+            shared.bucket.delete(&names.in_deletion_order()).await?;
             info!("Deleted the remote segment with {name}, because {why}");
         }
         // Return no error, because a retry would fail too, and would hold back all later segments.

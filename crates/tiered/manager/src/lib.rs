@@ -172,6 +172,11 @@ impl Tiering {
         Box::pin(descriptions::ensure(&self.shared, topic))
     }
 
+    /// Waits until this broker's uploads are within their quota, and then counts `bytes` against it.
+    pub fn take_upload_quota(&self, bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(copy::take_quota(&self.shared, bytes))
+    }
+
     /// Returns the handle through which this broker confirms that its cluster owns the bucket.
     #[must_use]
     pub fn owner(&self) -> &Arc<Owner> {

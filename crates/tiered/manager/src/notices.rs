@@ -33,7 +33,7 @@ async fn read_one(bucket: &Bucket, topic: TopicId, kind: NoticeKind) -> Result<O
     let name = kind.object(bucket.prefix(), topic);
     let bytes = match bucket.get(&name, MAX_BYTES).await {
         Err(error) if error.is_missing() => return Ok(None),
-        read => read.map_err(|error| error.to_string())?,
+        read => read?,
     };
     let epoch = str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());
     let epoch = epoch.ok_or_else(|| format!("the object {name} is corrupt. Delete it"))?;
@@ -68,7 +68,7 @@ pub fn remove<'a>(
 ) -> BoxFuture<'a, Result<(), String>> {
     Box::pin(async move {
         let names: Vec<String> = kinds.iter().map(|kind| kind.object(bucket.prefix(), topic)).collect();
-        Ok(bucket.delete(&Vec::from_iter(names.iter().map(String::as_str))).await?)
+        Ok(bucket.delete(&names).await?)
     })
 }
 

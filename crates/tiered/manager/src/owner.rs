@@ -180,8 +180,7 @@ impl Owner {
         Box::pin(async move {
             for batch in names.chunks(DELETE_BATCH_SIZE) {
                 self.confirm_deletions().await?;
-                let batch: Vec<&str> = batch.iter().map(String::as_str).collect();
-                self.bucket.delete(&batch).await?;
+                self.bucket.delete(batch).await?;
             }
             Ok(())
         })

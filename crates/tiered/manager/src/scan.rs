@@ -15,6 +15,8 @@ use ottla_tiered_core::{
 };
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
+use crate::verify::get_manifest;
+
 /// Number of manifests of one partition that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 16;
 /// Number of attempts for each listing, because the client does not retry one whose response breaks off.
@@ -71,22 +73,18 @@ pub fn read<'a>(
     history: &'a History,
 ) -> BucketFuture<'a, Scan> {
     Box::pin(async move {
-        let get_manifest = |at: usize| async move {
+        let read_one = |at: usize| async move {
             let objects = &chosen[at];
             // Skip a segment whose manifest was not in the listing.
             objects.manifest?;
-            Some((objects, bucket.get(&objects.names().manifest, MAX_MANIFEST_BYTES).await))
+            Some((objects, get_manifest(bucket, &objects.names()).await))
         };
-        let mut reads = stream::iter(0..chosen.len()).map(get_manifest).buffered(PARALLEL_READS);
+        let mut reads = stream::iter(0..chosen.len()).map(read_one).buffered(PARALLEL_READS);
         let mut scan = Scan::default();
         while let Some(read) = reads.next().await {
             let Some((objects, json)) = read else { continue };
             match json {
-                Ok(json) => {
-                    Manifest::check_format(&objects.names().manifest, &json)
-                        .map_err(BucketError::Unusable)?;
-                    scan.add(bucket.prefix(), history, objects, &json);
-                }
+                Ok(json) => scan.add(bucket.prefix(), history, objects, &json),
                 Err(error) if error.is_missing() => {}
                 Err(_) if objects.manifest > Some(MAX_MANIFEST_BYTES) => {
                     scan.add_corrupt(objects, "its manifest is too large");
@@ -148,8 +146,7 @@ pub(crate) async fn indexes(
         Ok(names) => names,
         Err(why) => return Ok(Err(why)),
     };
-    let json = bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await?;
-    Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
+    let json = get_manifest(bucket, &names).await?;
     let object = bucket.get(&names.indexes, MAX_INDEXES_BYTES).await?;
     // No batches are read here, so the segment need not be split into chunks.
     let chunk_bytes = u64::from(u32::MAX);

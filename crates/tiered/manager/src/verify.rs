@@ -19,6 +19,12 @@ pub(crate) enum VerifyError {
     Store(#[from] BucketError),
 }
 
+/// Downloads a segment's manifest. A newer format counts as a failure of the store.
+pub(crate) async fn get_manifest(bucket: &Bucket, names: &ObjectNames) -> Result<bytes::Bytes, BucketError> {
+    let json = bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await?;
+    Manifest::check_format(&names.manifest, &json).map(|()| json).map_err(BucketError::Unusable)
+}
+
 /// Checks that the store has a segment's manifest, and its other objects with the right sizes.
 pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(), VerifyError> {
     let lacks = |name: &str| {
@@ -28,11 +34,10 @@ pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(
     };
     let names = ObjectNames::for_segment(bucket.prefix(), segment)
         .map_err(|error| VerifyError::Incomplete(error.0))?;
-    let json = match bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await {
+    let json = match get_manifest(bucket, &names).await {
         Err(error) if error.is_missing() || error.has_wrong_size() => return Err(lacks(&names.manifest)),
         json => json?,
     };
-    Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
     let manifest = Manifest::decode(&json)
         .map_err(|why| VerifyError::Incomplete(format!("cannot use {}: {why}", names.manifest)))?;
     let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;

@@ -8,11 +8,7 @@ use ottla_sasl_providers::{MskSigner, client_security};
 use ottla_types::SystemClock;
 
 use super::settings::{Settings, config};
-use crate::{
-    JAVA,
-    exception::{Exception, Result},
-    random::random,
-};
+use crate::{Exception, JAVA, Result, random::random};
 
 impl Settings {
     /// Returns the TLS and SASL configuration for connections, reading the key and certificate files.

@@ -7,11 +7,7 @@ use ottla_config::properties;
 use ottla_net::peer::{Address, PeerOptions};
 use ottla_types::CollectTree as _;
 
-use crate::{
-    console,
-    exception::{Exception, Result},
-    options::ParsedOptions,
-};
+use crate::{Exception, ParsedOptions, Result, console};
 
 /// Addresses of brokers, separated by commas.
 const SERVERS: &str = "bootstrap.servers";
@@ -23,13 +19,13 @@ const CONTROLLERS: &str = "bootstrap.controllers";
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    /// Reads the settings that `--command-config` and `--bootstrap-server` give.
+    /// Reads the settings that `--command-config`, `--bootstrap-server` and `--bootstrap-controller` give.
     ///
     /// # Errors
     /// The file cannot be read, or an option was given twice.
     pub(crate) fn of(options: &ParsedOptions) -> Result<Self> {
         let settings = Self::load(options.value("command-config")?)?;
-        Ok(settings.with_servers(options.value("bootstrap-server")?.unwrap_or_default()))
+        Ok(settings.with_nodes(options.value("bootstrap-controller")?, options.value("bootstrap-server")?))
     }
 
     /// Reads a `.properties` file, if there is one.
@@ -106,6 +102,11 @@ impl Settings {
     /// Returns a value.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
+    }
+
+    /// True if a value is `true` in any case. A missing value is `default`.
+    pub(crate) fn is_true(&self, key: &str, default: bool) -> bool {
+        self.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Returns a number, or `default`.

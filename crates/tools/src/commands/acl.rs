@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use clap::Subcommand;
-use ottla_client::Acl;
+use ottla_client::{Acl, Client};
 use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 use serde_json::{Value, json};
 
@@ -18,19 +18,24 @@ Examples:
   ottla acl list --topic orders";
 
 const COLUMNS: &[&str] =
-    &["principal", "permission", "operation", "resource_type", "name", "pattern", "host"];
+    &["principal", "permission", "operation", "resource_type", "resource_name", "pattern_type", "host"];
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Lists all ACLs, or those that match the options
     #[command(alias = "ls", after_help = "Examples:\n  ottla acl list\n  ottla acl list --principal ann")]
     List(Selection),
-    /// Allows or denies operations
+    /// Allows or denies operations, and asks first if that can lock you out
     #[command(after_help = "Examples:
   ottla acl create --principal ann --producer --topic orders
   ottla acl create --principal bob --consumer --topic orders --group billing
   ottla acl create --principal eve --deny --operation read,describe --topic hr. --prefixed")]
-    Create(Selection),
+    Create {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Deletes the ACLs that match the options
     #[command(
         alias = "rm",
@@ -164,10 +169,16 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
     };
     match command {
         Command::List(selection) => output.list(COLUMNS, objects(&matching(selection).await?)),
-        Command::Create(selection) => {
+        Command::Create { selection, consent } => {
             let acls = selection.acls()?;
-            client.create_acls(acls.iter().map(Acl::creation).collect()).await?;
-            output.list(COLUMNS, objects(&acls))
+            let number = count(acls.len(), "ACL");
+            let may_lock_out = preview(client, connection, &acls, true, output).await?;
+            let is_applied =
+                if may_lock_out { consent.ask(&format!("Create {number}?"))? } else { !consent.dry_run };
+            if is_applied {
+                client.create_acls(acls.iter().map(Acl::creation).collect()).await?;
+            }
+            output.finish_change(is_applied, format!("Created {number}."), json!({ "acls": objects(&acls) }))
         }
         Command::Delete { selection, consent } => {
             ensure!(
@@ -177,7 +188,7 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
             let acls = matching(selection).await?;
             ensure!(!acls.is_empty(), "no ACL matches the options. `ottla acl list` shows all");
             let number = count(acls.len(), "ACL");
-            output.line_now(table_of(COLUMNS, &objects(&acls)));
+            preview(client, connection, &acls, false, output).await?;
             let is_applied = consent.ask(&format!("Delete {number}?"))?;
             if is_applied {
                 client.delete_acls(acls.iter().map(Acl::filter).collect()).await?;
@@ -187,12 +198,65 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
     }
 }
 
+/// Prints the ACLs that are created or deleted. Warns and returns true if that can lock out the caller.
+async fn preview(
+    client: &Client,
+    connection: &Connection,
+    changed: &[Acl],
+    are_new: bool,
+    output: &mut Output,
+) -> Result<bool> {
+    output.line_now(table_of(COLUMNS, &objects(changed)));
+    if changed.iter().all(|acl| acl.kind != ResourceKind::Cluster) {
+        return Ok(false);
+    }
+    let all = client.all_acls().await?;
+    let before = Vec::from_iter(all.iter().filter(|acl| acl.kind == ResourceKind::Cluster));
+    let mut after = Vec::from_iter(before.iter().copied().filter(|acl| !changed.contains(acl)));
+    after.extend(changed.iter().filter(|acl| are_new && acl.kind == ResourceKind::Cluster));
+    let loses = |principal: &str| Access::of(&after, principal) < Access::of(&before, principal);
+    let may_lock_out = match connection.principal() {
+        Some(caller) => loses(&caller),
+        // The caller can be anyone, including someone whom no ACL names.
+        None => loses("") || before.iter().chain(&after).any(|acl| loses(&acl.principal)),
+    };
+    if may_lock_out {
+        output.line_now(
+            "Warning: This can take Alter on the cluster away from you. Unless you are in super.users, you can \
+             then no longer change ACLs or users.",
+        );
+    }
+    Ok(may_lock_out)
+}
+
+/// Whether a principal has Alter on the cluster, which is needed to undo a change of ACLs.
+#[derive(PartialEq, PartialOrd)]
+enum Access {
+    Denied,
+    /// There are no ACLs, so `allow.everyone.if.no.acl.found` decides.
+    Open,
+    Allowed,
+}
+
+impl Access {
+    /// Evaluates the ACLs of the cluster resource. Hosts are ignored, because the caller's is not known.
+    fn of(acls: &[&Acl], principal: &str) -> Self {
+        let own = acls.iter().filter(|acl| [principal, "User:*"].contains(&&*acl.principal));
+        let deciding = own.filter(|acl| matches!(&*Acl::operation_name(acl.operation), "All" | "Alter"));
+        match deciding.map(|acl| acl.allows).min() {
+            Some(true) => Self::Allowed,
+            None if acls.is_empty() => Self::Open,
+            Some(false) | None => Self::Denied,
+        }
+    }
+}
+
 fn objects(acls: &[Acl]) -> Vec<Value> {
     let object = |acl: &Acl| {
         json!({
             "principal": acl.principal, "permission": acl.permission(), "host": acl.host,
-            "operation": Acl::operation_name(acl.operation), "resource_type": acl.kind.name(), "name": acl.name,
-            "pattern": if acl.is_prefix { "prefixed" } else { "literal" },
+            "operation": Acl::operation_name(acl.operation), "resource_type": acl.kind.name(),
+            "resource_name": acl.name, "pattern_type": if acl.is_prefix { "prefixed" } else { "literal" },
         })
     };
     acls.iter().map(object).collect()

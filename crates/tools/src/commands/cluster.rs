@@ -13,7 +13,7 @@ mod status;
 use anyhow::{Result, anyhow};
 use ottla_balancer_core::Quorum;
 use ottla_balancer_manager::BalancerSnapshot;
-use ottla_client::{CallError as _, Client, Error};
+use ottla_client::{Client, Error};
 use ottla_types::NodeId;
 
 use super::{

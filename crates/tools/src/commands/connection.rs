@@ -144,6 +144,15 @@ impl Connection {
         prompt::TARGET.set(Some(format!("the {noun} at {address}{profile}")));
     }
 
+    /// Returns the principal as which the command acts, unless a certificate, ticket or token determines it.
+    pub(super) fn principal(&self) -> Option<String> {
+        match protocol(&self.settings) {
+            (false, false) => Some("User:ANONYMOUS".into()),
+            (true, false) => None,
+            (_, true) => jaas_option(&self.settings, "username").map(|name| format!("User:{name}")),
+        }
+    }
+
     /// Returns `user:password` for the schema registry. The default is the SASL login, except that a password
     /// which the brokers get over TLS is never sent over plain HTTP.
     pub(super) fn registry_credentials(&self, is_https: bool) -> Option<Secret> {

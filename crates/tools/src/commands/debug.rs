@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result};
 use flate2::{Compression, write::GzEncoder};
 use futures::future::join_all;
 use ottla_balancer_manager::CALL_TIMEOUT;
-use ottla_client::{CallError as _, Client, Config, ConfigScope, Destination, Error, Node, Resource};
+use ottla_client::{Client, Config, ConfigScope, Destination, Error, Node, Resource};
 use ottla_codec::messages::OttlaReportRequest;
 use ottla_config::Location;
 use ottla_report::{Report, section};
@@ -58,7 +58,8 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
     let mut parts = Box::pin(collect(&client, connection)).await?;
     let missing = parts.iter().filter_map(|(name, it)| Some(format!("{name}: {}", it.as_ref().err()?)));
     let missing = Vec::from_iter(missing);
-    let about = json!({ "client_version": env!("CARGO_PKG_VERSION"), "time": now, "missing": missing });
+    let about =
+        json!({ "client_version": env!("CARGO_PKG_VERSION"), "timestamp": now * 1000, "missing": missing });
     parts.push(("bundle.json".into(), Ok(format!("{about:#}\n"))));
 
     let failure = || format!("cannot write {}. Choose another file with --output", path.display());
@@ -106,11 +107,12 @@ async fn topics(client: &Client) -> Result<Value, Error> {
     let resources = Vec::from_iter(topics.iter().map(|it| Resource::new(ConfigScope::Topic, &it.name)));
     let configs = client.describe_configs(&resources, None, false).await?;
     Ok(Value::from_iter(topics.iter().zip(configs).map(|(topic, config)| {
-        let partitions = topic.partitions.iter();
-        let partitions =
-            partitions.map(|it| json!({ "leader": it.leader, "replicas": it.replicas, "isr": it.isr }));
+        let partitions = topic.partitions.iter().map(|it| {
+            let leader = (it.leader >= 0).then_some(it.leader);
+            json!({ "partition": it.index, "leader": leader, "replicas": it.replicas, "isr": it.isr })
+        });
         let config = config.map_or_else(|error| error.to_string().into(), |it| without_secrets(&it));
-        json!({ "name": topic.name, "config": config, "partitions": Value::from_iter(partitions) })
+        json!({ "topic": topic.name, "configs": config, "partitions": Value::from_iter(partitions) })
     })))
 }
 

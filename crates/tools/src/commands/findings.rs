@@ -66,7 +66,7 @@ pub(super) fn objects(findings: &[Finding], command_prefix: &str) -> Value {
 
 pub(super) fn group_object(group: &GroupDiagnosis, command_prefix: &str) -> Value {
     json!({
-        "id": group.id, "type": group.kind, "members": group.members, "verdict": group.verdict().kind,
+        "group": group.id, "type": group.kind, "member_count": group.members, "verdict": group.verdict().kind,
         "lag": group.is_lag_complete.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
         "findings": objects(group.findings(), command_prefix),
     })

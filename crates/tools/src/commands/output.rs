@@ -7,7 +7,7 @@ use comfy_table::{Table, presets::NOTHING};
 use ottla_config::closest;
 use ottla_diagnosis::text::quoted;
 pub(super) use ottla_diagnosis::text::size;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::escaped;
 use crate::{Console, console};
@@ -102,18 +102,26 @@ pub(super) fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 /// Returns a [`table`] with these fields of JSON objects, so that people and scripts get the same values.
+/// The only nested objects may be those of [`partition_object`].
 pub(super) fn table_of(fields: &[&str], objects: &[Value]) -> String {
     fn cell(value: &Value) -> String {
         match value {
             Value::Null => "-".into(),
             Value::String(text) => text.clone(),
             Value::Array(items) => Vec::from_iter(items.iter().map(cell)).join(","),
+            Value::Object(at) => format!("{}-{}", cell(&at["topic"]), at["partition"]),
             other => other.to_string(),
         }
     }
-    let headings = Vec::from_iter(fields.iter().map(|field| field.to_uppercase().replace('_', "-")));
+    let heading = |field: &&str| field.replace("_count", "s").to_uppercase().replace('_', "-");
+    let headings = Vec::from_iter(fields.iter().map(heading));
     let rows = objects.iter().map(|object| fields.iter().map(|field| cell(&object[field])).collect());
     table(&Vec::from_iter(headings.iter().map(String::as_str)), rows.collect())
+}
+
+/// Returns a partition as JSON.
+pub(super) fn partition_object(topic: &str, index: i32) -> Value {
+    json!({ "topic": topic, "partition": index })
 }
 
 /// Returns the error for a topic, group, user or profile that does not exist.

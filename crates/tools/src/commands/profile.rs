@@ -71,14 +71,14 @@ pub(super) fn run(
             let path = profiles.create(name, Connection::collect(options, environment, None)?.settings)?;
             let file = path.to_string_lossy();
             let text = format!("Created {file}. `ottla profile use {name}` selects it.");
-            output.finish(text, json!({ "name": name, "file": file }))
+            output.finish(text, json!({ "profile": name, "file": file }))
         }
         Command::List => list(&profiles, output),
         Command::Use { name, .. } => {
             name.as_ref().map(|name| profiles.load(name)).transpose()?;
             profiles.select(name.as_deref())?;
             let used = name.as_ref().map_or("the local broker".into(), |name| format!("the profile {name}"));
-            output.finish(format!("Commands now use {used}."), json!({ "name": name }))
+            output.finish(format!("Commands now use {used}."), json!({ "profile": name }))
         }
         Command::Show { name } => {
             let name = name.clone().or(profiles.current()?).context("no profile is selected. Name one")?;
@@ -94,7 +94,11 @@ pub(super) fn run(
                     profiles.select(None)?;
                 }
             }
-            output.finish_change(is_applied, format!("Deleted the profile {name}."), json!({ "name": name }))
+            output.finish_change(
+                is_applied,
+                format!("Deleted the profile {name}."),
+                json!({ "profile": name }),
+            )
         }
     }
 }
@@ -104,12 +108,12 @@ fn list(profiles: &Profiles, output: &mut Output) -> Result<u8> {
     let describe = |name: String| {
         let settings = profiles.load(&name).unwrap_or_default();
         json!({
-            "name": name, "selected": current.as_ref() == Some(&name), "brokers": settings.get(SERVERS),
-            "user": jaas_option(&settings, "username"),
+            "profile": name, "selected": current.as_ref() == Some(&name),
+            "bootstrap_servers": settings.get(SERVERS), "user": jaas_option(&settings, "username"),
         })
     };
-    output
-        .list(&["name", "selected", "brokers", "user"], profiles.names().into_iter().map(describe).collect())
+    let objects = profiles.names().into_iter().map(describe).collect();
+    output.list(&["profile", "selected", "bootstrap_servers", "user"], objects)
 }
 
 fn show(profiles: &Profiles, name: &str, output: &mut Output) -> Result<u8> {
@@ -124,6 +128,6 @@ fn show(profiles: &Profiles, name: &str, output: &mut Output) -> Result<u8> {
         output.line(format_args!("{key}={value}"));
         properties.insert(key, Value::String(value));
     }
-    output.print_json(|| json!({ "name": name, "file": file, "user": user, "properties": properties }));
+    output.print_json(|| json!({ "profile": name, "file": file, "user": user, "configs": properties }));
     Ok(0)
 }

@@ -68,33 +68,35 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
     };
     match command {
         Command::List => {
-            let object = |own: &[(String, &str)]| json!({ "name": own[0].0, "mechanisms": Vec::from_iter(own.iter().map(|user| user.1)) });
-            output.list(&["name", "mechanisms"], users.chunk_by(|a, b| a.0 == b.0).map(object).collect())
+            let objects = users.chunk_by(|a, b| a.0 == b.0).map(|own| {
+                json!({ "user": own[0].0, "mechanisms": Vec::from_iter(own.iter().map(|user| user.1)) })
+            });
+            output.list(&["user", "mechanisms"], objects.collect())
         }
         Command::Create { name, mechanism } => {
             let remedy = "`ottla user set-password` changes the password";
             ensure!(hashes_of(name).is_err(), "the user {} already exists. {remedy}", quoted(name));
             set_password(client, name, hashes(|known| mechanism.as_ref().is_none_or(|it| it == known)))
                 .await?;
-            output.finish(format!("Created the user {}.", quoted(name)), json!({ "name": name }))
+            output.finish(format!("Created the user {}.", quoted(name)), json!({ "user": name }))
         }
         Command::SetPassword { name } => {
             set_password(client, name, hashes_of(name)?).await?;
-            output.finish(format!("Set the password of {}.", quoted(name)), json!({ "name": name }))
+            output.finish(format!("Set the password of {}.", quoted(name)), json!({ "user": name }))
         }
         Command::Delete { name, consent } => {
             let own = hashes_of(name)?;
             output
                 .line_now("The user can no longer authenticate with SCRAM. Open connections and ACLs stay.");
+            if connection.principal() == Some(format!("User:{name}")) {
+                output.line_now("Warning: This is your own user, so you lock yourself out.");
+            }
             let is_applied = consent.ask(&format!("Delete the user {}?", quoted(name)))?;
             for hash in if is_applied { own } else { Vec::new() } {
                 client.delete_password(name, hash).await?;
             }
-            output.finish_change(
-                is_applied,
-                format!("Deleted the user {}.", quoted(name)),
-                json!({ "name": name }),
-            )
+            let text = format!("Deleted the user {}.", quoted(name));
+            output.finish_change(is_applied, text, json!({ "user": name }))
         }
     }
 }

@@ -3,15 +3,10 @@
 use std::io::Write as _;
 
 use ottla_codec::text;
-use ottla_records::{BatchHeader, RecordView, TimestampType};
-use ottla_types::TopicPartition;
+use ottla_records::{BatchHeader, RecordView};
+use ottla_types::{TopicPartition, java_double};
 
-use crate::{
-    client::Settings,
-    console,
-    exception::{Exception, Result},
-    hints, java,
-};
+use crate::{Exception, Result, Settings, console, hints};
 
 /// The formatter's known properties, which are used to suggest corrections for misspelled ones.
 const KEYS: &[&str] = &[
@@ -113,8 +108,8 @@ impl Deserializer {
             Self::Short => i16::from_be_bytes(number(self, bytes)?).to_string(),
             Self::Integer => i32::from_be_bytes(number(self, bytes)?).to_string(),
             Self::Long => i64::from_be_bytes(number(self, bytes)?).to_string(),
-            Self::Float => java::show_float(f32::from_be_bytes(number(self, bytes)?)),
-            Self::Double => java::show_double(f64::from_be_bytes(number(self, bytes)?)),
+            Self::Float => java_double(f32::from_be_bytes(number(self, bytes)?)),
+            Self::Double => java_double(f64::from_be_bytes(number(self, bytes)?)),
             Self::Boolean => (number::<1>(self, bytes)? == [1]).to_string(),
             // Kafka serializes UUIDs as strings.
             Self::Uuid => String::from_utf8_lossy(bytes).to_lowercase(),
@@ -126,20 +121,17 @@ impl Formatter {
     /// Reads the settings: `print.key`, `key.separator` and so on.
     pub(super) fn new(settings: &Settings) -> Self {
         hints::suggest_keys(settings, KEYS);
-        let is_true = |key: &str, default: bool| {
-            settings.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
-        };
         let text = |key: &str, default: &str| settings.get(key).unwrap_or(default).to_owned();
         let kind = |key: &str| settings.get(key).and_then(Deserializer::of);
         Self {
-            timestamp: is_true("print.timestamp", false),
-            partition: is_true("print.partition", false),
-            offset: is_true("print.offset", false),
-            delivery: is_true("print.delivery", false),
-            epoch: is_true("print.epoch", false),
-            headers: is_true("print.headers", false),
-            key: is_true("print.key", false),
-            value: is_true("print.value", true),
+            timestamp: settings.is_true("print.timestamp", false),
+            partition: settings.is_true("print.partition", false),
+            offset: settings.is_true("print.offset", false),
+            delivery: settings.is_true("print.delivery", false),
+            epoch: settings.is_true("print.epoch", false),
+            headers: settings.is_true("print.headers", false),
+            key: settings.is_true("print.key", false),
+            value: settings.is_true("print.value", true),
             key_separator: text("key.separator", "\t"),
             line_separator: text("line.separator", "\n"),
             headers_separator: text("headers.separator", ","),
@@ -165,12 +157,11 @@ impl Formatter {
 
     fn write_to(&self, out: &mut Vec<u8>, consumed: &ConsumedRecord<'_>) -> Result<()> {
         let record = &consumed.record;
-        let kind = match consumed.header.timestamp_type() {
-            TimestampType::CreateTime => "CreateTime",
-            TimestampType::LogAppendTime => "LogAppendTime",
-        };
         if self.timestamp {
-            self.start_field(out, format_args!("{kind}:{}", record.timestamp));
+            self.start_field(
+                out,
+                format_args!("{:?}:{}", consumed.header.timestamp_type(), record.timestamp),
+            );
         }
         if self.partition {
             self.start_field(out, format_args!("Partition:{}", consumed.at.partition));

@@ -3,12 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::Formatter;
-use crate::{
-    client::Settings,
-    console::Console,
-    exception::{Exit, Result},
-    options::ParsedOptions,
-};
+use crate::{Console, Exit, ParsedOptions, Result, Settings};
 
 /// The conditions under which a consumer exits. `None` means no limit.
 #[derive(Clone, Copy, Debug)]

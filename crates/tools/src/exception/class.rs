@@ -4,8 +4,6 @@ use std::fmt;
 
 use ottla_types::ErrorCode;
 
-use super::errors;
-
 /// The class of an [`Exception`](super::Exception). It is displayed as its full Java name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
@@ -34,7 +32,7 @@ impl fmt::Display for Class {
             Self::NoSuchFile => f.write_str("java.nio.file.NoSuchFileException"),
             Self::Terse => f.write_str("org.apache.kafka.tools.TerseException"),
             Self::OptionParser(name) => write!(f, "joptsimple.{name}"),
-            Self::Code(code) => f.write_str(errors::exception(code).0),
+            Self::Code(code) => write!(f, "org.apache.kafka.common.{}", code.java_class()),
             Self::Other(name) => f.write_str(name),
         }
     }

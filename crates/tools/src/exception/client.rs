@@ -1,20 +1,10 @@
 //! Converts errors of Ottla's client into the exceptions that Kafka's admin client would throw.
 
-use ottla_client::{AbortTransactionSpec, Action, CallError, Error};
+use ottla_client::{AbortTransactionSpec, Action, Error};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{Exception, Exit};
 use crate::{admin::show_abort, java};
-
-impl CallError for Exception {
-    fn is_retriable(&self) -> bool {
-        self.retriable
-    }
-
-    fn reason(&self) -> Option<String> {
-        Some(self.message.clone())
-    }
-}
 
 impl From<Error> for Exit {
     fn from(error: Error) -> Self {
@@ -101,7 +91,7 @@ fn exception_for_action(action: Action, code: ErrorCode) -> Exception {
 }
 
 fn alter_offsets_error(failed: &[(TopicPartition, ErrorCode)], code: ErrorCode) -> Exception {
-    let all = java::join(&failed.iter().map(|(at, _)| at).collect::<Vec<_>>(), ", ");
+    let all = java::join(failed.iter().map(|(at, _)| at), ", ");
     let text = format!("Failed altering group offsets for the following partitions: [{all}]");
     Exception::from_code(code, Some(&text))
 }

@@ -1,22 +1,22 @@
 //! Implements `--delete-offsets`, and prints the results of `--delete`.
 
+use ottla_client::Client;
 use ottla_types::{ErrorCode, SharedSort as _, TopicPartition};
 
 use super::{print_error, reset::partitions_of};
 use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
+    Console, Exception, Result, java,
     table::{Table, Width},
 };
 
-/// Prints the outcome for each group that was to be deleted. `kind` is `consumer` or `share`.
+/// Prints the outcome for each group that was to be deleted. `kind` is `consumer`, `share` or `streams`.
 pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<()>)], console: &mut Console) {
     let deleted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
-    let deleted = deleted.map(|(id, _)| format!("'{id}'")).collect::<Vec<_>>().join(", ");
+    let deleted = java::join(deleted.map(|(id, _)| format!("'{id}'")), ", ");
     if outcomes.iter().all(|(_, outcome)| outcome.is_ok()) {
-        console.line(format_args!("Deletion of requested {kind} groups ({deleted}) was successful."));
-        return;
+        // Kafka's tool for Streams groups prints the quotes even if there is no group.
+        let deleted = if outcomes.is_empty() && kind == "streams" { "''" } else { &deleted };
+        return console.line(format_args!("Deletion of requested {kind} groups ({deleted}) was successful."));
     }
     print_error(console, format_args!("Deletion of some {kind} groups failed:"));
     for (id, outcome) in outcomes {
@@ -24,7 +24,8 @@ pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<()>)], consol
         console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.with_class_name()));
     }
     if !deleted.is_empty() {
-        console.line(format_args!("\nThese {kind} groups were deleted successfully: {deleted}"));
+        let end = if kind == "streams" { "." } else { "" };
+        console.line(format_args!("\nThese {kind} groups were deleted successfully: {deleted}{end}"));
     }
 }
 

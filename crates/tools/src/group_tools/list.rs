@@ -1,13 +1,10 @@
 //! Lists share groups and Streams groups.
 
+use ottla_client::{Client, GroupListing};
+
 use super::{canonical_name, parse_filter_list};
 use crate::{
-    admin::GroupListing,
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    java,
-    options::ParsedOptions,
+    Console, Exception, ParsedOptions, Result, java,
     table::{Table, Width},
 };
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_types::TopicPartition;
 
 use super::reset::Offsets;
-use crate::exception::{Exception, Result};
+use crate::{Exception, Result};
 
 /// Formats new offsets as CSV. `order` sorts the partitions of a group.
 pub(super) fn write(

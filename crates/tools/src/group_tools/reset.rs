@@ -3,17 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::OffsetTarget;
-use ottla_types::{Clock as _, CollectTree as _, ErrorCode, SystemClock, TopicPartition};
+use ottla_client::{Client, Error, OffsetTarget, Topic, by_topic};
+use ottla_types::{Clock as _, CollectTree as _, ErrorCode, NodeId, SystemClock, TopicPartition};
 
 use super::{SCENARIOS, plan, print_error, time};
 use crate::{
-    admin::by_topic,
-    client::Client,
-    console::{self, Console},
-    exception::{Exception, Exit, Result},
-    java,
-    options::ParsedOptions,
+    Console, Exception, Exit, ParsedOptions, Result, console, java,
     table::{Table, Width},
 };
 
@@ -95,8 +90,7 @@ pub(crate) async fn selected_partitions(
 pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<TopicPartition>> {
     if !topic.contains(':') {
         let topics = client.describe_topics(&[topic.to_owned()], PARTITIONS_PER_RESPONSE).await?;
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        return Ok(partitions.map(|partition| TopicPartition::new(topic, partition.index)).collect());
+        return Ok(topics.iter().flat_map(Topic::named_partitions).map(|(at, _)| at).collect());
     }
     let [name, partitions] = java::split(topic, ':')[..] else {
         let text = format!("Invalid topic arg '{topic}', expected topic name and partitions");
@@ -111,20 +105,24 @@ pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<To
     java::split(partitions, ',').into_iter().map(parse).collect()
 }
 
+/// Returns the leaders of all partitions in the topics of `partitions`, with -1 for a missing leader.
+pub(crate) async fn leaders(
+    client: &Client,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, NodeId>, Error> {
+    let names: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
+    if names.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let topics = client.describe_topics(&names, PARTITIONS_PER_RESPONSE).await?;
+    Ok(topics.iter().flat_map(Topic::named_partitions).map(|(at, it)| (at, it.leader)).collect_tree())
+}
+
 /// Fails if a partition does not exist or has no leader.
 pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Result<()> {
-    let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
-    if topics.is_empty() {
-        return Ok(());
-    }
-    let topics =
-        client.describe_topics(&topics, PARTITIONS_PER_RESPONSE).await.map_err(Exception::unchecked)?;
-    let leader = |at: &TopicPartition| {
-        let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
-        topic.partitions.iter().find(|partition| partition.index == at.partition).map(|info| info.leader)
-    };
+    let leaders = leaders(client, partitions).await.map_err(Exception::unchecked)?;
     let check = |is_wrong: fn(Option<i32>) -> bool, code: ErrorCode, text: &str| {
-        let wrong: Vec<_> = partitions.iter().filter(|at| is_wrong(leader(at))).collect();
+        let wrong: Vec<_> = partitions.iter().filter(|at| is_wrong(leaders.get(*at).copied())).collect();
         let text = format!("The partitions \"{}\" {text}", java::join(&wrong, ","));
         if wrong.is_empty() { Ok(()) } else { Err(Exception::from_code(code, Some(&text))) }
     };

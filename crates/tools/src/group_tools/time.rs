@@ -2,10 +2,7 @@
 
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-use crate::{
-    exception::{Exception, Result},
-    hints,
-};
+use crate::{Exception, Result, hints};
 
 /// Parses `2026-01-31T00:00:00.000` with an optional time zone, such as `Z`, `+01` or `+01:30`. The default
 /// is UTC. Returns milliseconds since the Unix epoch.

@@ -8,10 +8,7 @@ use super::acl::{
     ALL, ALLOW, Acls, DENY, Entry, LITERAL, PATTERN_TYPES, Pattern, kind_name, operation, operation_name,
     role_operations, supported,
 };
-use crate::{
-    exception::{Class, Exception, Exit, Result},
-    options::ParsedOptions,
-};
+use crate::{Exit, ParsedOptions, Result, options::unparsable};
 
 /// Options that name resources, each with its resource type.
 const RESOURCES: [(&str, ResourceKind); 5] = [
@@ -29,10 +26,7 @@ const RESOURCES: [(&str, ResourceKind); 5] = [
 pub(super) fn pattern_type(options: &ParsedOptions) -> Result<i8> {
     let Some(text) = options.value("resource-pattern-type")? else { return Ok(LITERAL) };
     let found = PATTERN_TYPES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
-    found.map(|(code, _)| *code).ok_or_else(|| {
-        let text = format!("Cannot parse argument '{text}' of option resource-pattern-type");
-        Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
-    })
+    found.map(|(code, _)| *code).ok_or_else(|| unparsable("resource-pattern-type", text))
 }
 
 fn cluster() -> Pattern {

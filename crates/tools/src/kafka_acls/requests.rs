@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::text;
+use ottla_client::{Client, text};
 use ottla_codec::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 
 use super::acl::{ANY, Acls, Entry, Pattern};
-use crate::{
-    client::Client,
-    exception::{Exception, Result},
-};
+use crate::{Exception, Result};
 
 /// Returns the ACLs of the resources that match a filter, or all ACLs.
 pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls> {

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use ottla_client::{SCRAM_MECHANISMS as MECHANISMS, scram_credential};
+use ottla_client::{Client, Error, SCRAM_MECHANISMS as MECHANISMS, scram_credential, text};
 use ottla_codec::messages::{
     AlterUserScramCredentialsRequest, alter_user_scram_credentials_request::ScramCredentialDeletion,
 };
@@ -11,13 +11,7 @@ use ottla_types::ErrorCode;
 use regex::Regex;
 
 use super::{entities::Entities, values::Changes};
-use crate::{
-    admin::text,
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    random::random,
-};
+use crate::{Console, Exception, Result, random::random};
 
 /// Syntax of a credential value. The iteration count is optional.
 static VALUE: LazyLock<Regex> =
@@ -35,15 +29,10 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
         return Ok(());
     }
     for user in client.users(&entities.names).await.map_err(Exception::from_future)? {
-        match ErrorCode(user.error_code) {
-            ErrorCode::NONE => {}
-            ErrorCode::RESOURCE_NOT_FOUND => continue,
-            code => {
-                return Err(
-                    Exception::from_code(code, user.error_message.as_deref()).wrap_in_execution_exception()
-                );
-            }
+        if ErrorCode(user.error_code) == ErrorCode::RESOURCE_NOT_FOUND {
+            continue;
         }
+        Error::check(user.error_code, user.error_message.as_deref()).map_err(Exception::from_future)?;
         let credentials = user.credential_infos.iter().map(|one| {
             let known = MECHANISMS.iter().find(|(_, hash)| hash.id() == one.mechanism);
             let name = known.map_or("UNKNOWN", |(name, _)| name);

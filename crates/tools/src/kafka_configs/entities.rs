@@ -1,14 +1,13 @@
 //! Parses and validates the entity types and names on the command line.
 
-use crate::{
-    exception::{Exception, Result},
-    options::ParsedOptions,
-};
+use crate::{Exception, ParsedOptions, Result};
 
 /// Types that Kafka knows, in the order of its error message.
 const KINDS: [&str; 8] =
     ["topics", "clients", "users", "brokers", "ips", "client-metrics", "groups", "broker-loggers"];
 
+/// Types that have a default entity.
+const WITH_DEFAULTS: &[&str] = &["users", "clients", "brokers", "ips"];
 /// Options that give a type and a name at once.
 const NAMED: [(&str, &str); 8] = [
     ("topic", "topics"),
@@ -51,12 +50,8 @@ impl Entities {
         let mut kinds = options.values("entity-type");
         let shorthand_options = || NAMED.iter().chain(&DEFAULTS).filter(|(option, _)| options.has(option));
         kinds.extend(shorthand_options().map(|(_, kind)| *kind));
-        let duplicates: Vec<&str> = kinds
-            .iter()
-            .enumerate()
-            .filter(|(at, kind)| kinds[..*at].contains(kind))
-            .map(|(_, kind)| *kind)
-            .collect();
+        let repeated = (0..kinds.len()).filter(|at| kinds[..*at].contains(&kinds[*at]));
+        let duplicates = Vec::from_iter(repeated.map(|at| kinds[at]));
         if !duplicates.is_empty() {
             return refuse(format!("Duplicate entity type(s) specified: {}", duplicates.join(",")));
         }
@@ -96,12 +91,12 @@ impl Entities {
         }
         let entities = Self { names: names(options)?, kinds };
         entities.check_names()?;
-        if options.has("describe") {
-            entities.check_describe(options)?
+        let problem = if options.has("describe") {
+            entities.describe_problem(options)
         } else {
-            entities.check_alter(options)?
-        }
-        Ok(entities)
+            entities.alter_problem(options)
+        };
+        problem.map_or(Ok(entities), refuse)
     }
 
     fn has_name(&self) -> bool {
@@ -128,38 +123,33 @@ impl Entities {
         Ok(())
     }
 
-    fn check_describe(&self, options: &ParsedOptions) -> Result<()> {
+    fn describe_problem(&self, options: &ParsedOptions) -> Option<String> {
         let kinds = self.kinds.join(",");
-        if options.has("entity-default") && !self.is_any(&["users", "clients", "brokers", "ips"]) {
-            let text = format!("--entity-default must not be specified with --describe of {kinds}");
-            return Err(Exception::illegal_argument(text));
+        if options.has("entity-default") && !self.is_any(WITH_DEFAULTS) {
+            return Some(format!("--entity-default must not be specified with --describe of {kinds}"));
         }
-        if self.is_any(&["broker-loggers"]) && !self.has_name() {
-            let text = format!("An entity name must be specified with --describe of {kinds}");
-            return Err(Exception::illegal_argument(text));
-        }
-        Ok(())
+        let lacks_name = self.is_any(&["broker-loggers"]) && !self.has_name();
+        lacks_name.then(|| format!("An entity name must be specified with --describe of {kinds}"))
     }
 
-    fn check_alter(&self, options: &ParsedOptions) -> Result<()> {
-        let message = if self.is_any(&["users", "clients", "brokers", "ips"]) {
-            let text = "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips";
-            self.names.is_empty().then(|| text.to_owned())
+    fn alter_problem(&self, options: &ParsedOptions) -> Option<String> {
+        let text = if self.is_any(WITH_DEFAULTS) && self.names.is_empty() {
+            "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
+        } else if !self.is_any(WITH_DEFAULTS) && !self.has_name() {
+            return Some(format!(
+                "An entity name must be specified with --alter of {}",
+                self.kinds.join(",")
+            ));
         } else {
-            let kinds = self.kinds.join(",");
-            (!self.has_name()).then(|| format!("An entity name must be specified with --alter of {kinds}"))
-        };
-        let message = message.or_else(|| {
-            match (options.has("add-config"), options.has("add-config-file"), options.has("delete-config")) {
-                (true, true, _) => Some("Only one of --add-config or --add-config-file must be specified".into()),
-                (false, false, false) => Some(
+            match (options.count(&["add-config", "add-config-file"]), options.has("delete-config")) {
+                (2, _) => "Only one of --add-config or --add-config-file must be specified",
+                (0, false) => {
                     "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
-                        .into(),
-                ),
-                _ => None,
+                }
+                _ => return None,
             }
-        });
-        message.map_or(Ok(()), |text| Err(Exception::illegal_argument(text)))
+        };
+        Some(text.into())
     }
 }
 

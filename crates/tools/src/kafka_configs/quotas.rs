@@ -1,19 +1,14 @@
 //! Quotas of users, clients and IP addresses.
 
+use ottla_client::{Client, text};
 use ottla_codec::messages::{
     alter_client_quotas_request as altered, describe_client_quotas_request::ComponentData,
     describe_client_quotas_response::EntryData,
 };
-use ottla_types::{ErrorCode, java_string_hash};
+use ottla_types::{ErrorCode, java_double, java_string_hash};
 
 use super::{credentials, entities::Entities, values::Changes};
-use crate::{
-    admin::text,
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    java,
-};
+use crate::{Console, Exception, Result, java};
 
 /// Quotas that users and clients can have.
 const QUOTAS: [&str; 4] =
@@ -51,11 +46,12 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
             .collect();
         let size = entry.values.len();
         let values = java::hash_order(entry.values.clone(), size, |value| java_string_hash(&value.key));
-        let values: Vec<String> = values
-            .iter()
-            .map(|value| format!("{}={}", &*value.key, java::show_double(value.value)))
-            .collect();
-        console.line(format_args!("Quota configs for {} are {}", entity.join(", "), values.join(", ")));
+        let values = values.iter().map(|value| format!("{}={}", &*value.key, java_double(value.value)));
+        console.line(format_args!(
+            "Quota configs for {} are {}",
+            entity.join(", "),
+            java::join(values, ", ")
+        ));
     }
     Ok(())
 }

@@ -2,18 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::{Client, ConfigScope, Resource};
 use ottla_config::{Scope, table};
 use ottla_controller_core::check_topic_name;
 use ottla_types::{ErrorCode, SharedSort as _};
 
 use super::{entities::singular, values::Changes};
-use crate::{
-    admin::{ConfigScope, Resource, show_synonym},
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    hints, java,
-};
+use crate::{Console, Exception, Result, admin::show_synonym, hints, java};
 
 /// Returns the resource type, and the protocol code of the only config source that `--describe` shows without
 /// `--all`, such as 1 for `DYNAMIC_TOPIC_CONFIG`. `None` shows all sources. An empty broker name stands for

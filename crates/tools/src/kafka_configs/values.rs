@@ -1,11 +1,6 @@
 //! Values of `--add-config`, `--add-config-file` and `--delete-config`.
 
-use crate::{
-    client::Settings,
-    exception::{Exception, Result},
-    java,
-    options::ParsedOptions,
-};
+use crate::{Exception, ParsedOptions, Result, Settings, java};
 
 /// The values that `--alter` sets, and the keys that it removes.
 pub(super) struct Changes {
@@ -35,11 +30,7 @@ pub(super) fn added(options: &ParsedOptions) -> Result<Vec<(String, String)>> {
 /// Parses `k1=v1,k2=[v2,v3]`. If a key is repeated, its last value wins.
 fn pairs(text: &str) -> Result<Vec<(String, String)>> {
     let mut entries: Vec<(String, String)> = Vec::new();
-    let mut parts = split_outside(text, ',');
-    while parts.len() > 1 && parts.last().is_some_and(|last| last.is_empty()) {
-        parts.pop();
-    }
-    for part in parts {
+    for part in java::without_trailing_empty(split_outside(text, ',')) {
         let [key, value] = split_outside(part, '=')[..] else {
             return Err(Exception::illegal_argument(
                 "requirement failed: Invalid entity config: all configs to be added must be in the format \"key=val\" \

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut as _, Bytes};
+use ottla_client::{Client, Destination, Error, assigned, by_topic, text, topic_name};
 use ottla_codec::{
     Decodable, Encodable,
     messages::{
@@ -16,11 +17,7 @@ use ottla_codec::{
 use ottla_types::{CollectTree as _, ErrorCode, SharedSort as _, TopicPartition};
 
 use super::REBALANCE_TIMEOUT;
-use crate::{
-    admin::{assigned, by_topic, text, topic_name},
-    client::{Client, Destination},
-    exception::{Exception, Result},
-};
+use crate::{Exception, Result};
 
 /// The assignor that all Kafka clients support.
 const RANGE: &str = "range";
@@ -34,8 +31,8 @@ pub(super) struct Member<'a> {
     client: &'a Client,
     pub(super) group: String,
     /// Member id. Empty before the first join.
-    id: String,
-    generation: i32,
+    pub(super) id: String,
+    pub(super) generation: i32,
 }
 
 impl<'a> Member<'a> {
@@ -85,7 +82,7 @@ impl<'a> Member<'a> {
             self.client.call("joinGroup", Destination::Group(&self.group), request, |_, response| {
                 // The coordinator returns the member id together with the error MEMBER_ID_REQUIRED.
                 id = Some(response.member_id.to_string()).filter(|id| !id.is_empty());
-                Exception::check(response.error_code, None).map(|()| response)
+                Error::check(response.error_code, None).map(|()| response)
             });
         let joined = joined.await;
         self.id = id.unwrap_or_else(|| self.id.clone());
@@ -104,11 +101,11 @@ impl<'a> Member<'a> {
                 _ => request.with_protocol_type(Some(text("consumer"))).with_protocol_name(Some(text(RANGE))),
             }
         };
-        self.client
-            .call("syncGroup", Destination::Group(&self.group), request, |_, response| {
-                Exception::check(response.error_code, None).map(|()| assigned(response.assignment))
-            })
-            .await
+        let synced =
+            self.client.call("syncGroup", Destination::Group(&self.group), request, |_, response| {
+                Error::check(response.error_code, None).map(|()| assigned(response.assignment))
+            });
+        Ok(synced.await?)
     }
 
     /// Assigns partitions to all members. The leader of the group does this.
@@ -139,33 +136,16 @@ impl<'a> Member<'a> {
     /// # Errors
     /// The coordinator's error.
     pub(super) async fn heartbeat(&mut self) -> Result<bool> {
-        let request = |_| {
-            let request = HeartbeatRequest::default().with_group_id(text(&self.group).into());
-            request.with_generation_id(self.generation).with_member_id(text(&self.id))
-        };
-        let response =
-            self.client.call("heartbeat", Destination::Group(&self.group), request, |_, response| {
-                Exception::check(response.error_code, None)
-            });
-        match response.await {
-            Ok(()) => Ok(true),
-            Err(error) => match error.code {
-                ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => Ok(false),
-                ErrorCode::UNKNOWN_MEMBER_ID => {
-                    self.id.clear();
-                    Ok(false)
-                }
-                _ => Err(error),
-            },
+        let request = HeartbeatRequest::default().with_group_id(text(&self.group).into());
+        let request = request.with_generation_id(self.generation).with_member_id(text(&self.id));
+        let response = self.client.send("heartbeat", Destination::Group(&self.group), request).await?;
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => return Ok(true),
+            ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => {}
+            ErrorCode::UNKNOWN_MEMBER_ID => self.id.clear(),
+            code => return Err(Exception::from_code(code, None)),
         }
-    }
-
-    /// Commits offsets as this member.
-    ///
-    /// # Errors
-    /// The coordinator's error.
-    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
-        Ok(self.client.commit(&self.group, Some((&self.id, self.generation)), offsets).await?)
+        Ok(false)
     }
 
     /// Leaves the group, so that its partitions are reassigned immediately. Errors are ignored, because the
@@ -181,8 +161,7 @@ impl<'a> Member<'a> {
                 _ => request.with_members(vec![MemberIdentity::default().with_member_id(text(&self.id))]),
             }
         };
-        let _: Result<()> =
-            self.client.call("leaveGroup", Destination::Group(&self.group), request, |_, _| Ok(())).await;
+        let _ = self.client.call("leaveGroup", Destination::Group(&self.group), request, |_, _| Ok(())).await;
     }
 }
 

@@ -15,6 +15,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use ottla_client::{Client, Destination};
 use ottla_types::{CollectTree as _, TopicPartition};
 use tokio::time::{Instant, timeout};
 
@@ -23,10 +24,10 @@ use super::{
     modern::{self, HeartbeatOutcome},
 };
 use crate::{
-    client::{Client, Destination, Settings, config},
+    Exception, Result, Settings,
+    client::config,
     console,
     console_consumers::{CLOSE_TIMEOUT, none_if_retriable, try_with_timeout},
-    exception::Result,
 };
 
 /// Interval between heartbeats of the classic protocol, and after a heartbeat without a response.
@@ -173,13 +174,13 @@ impl ConsoleConsumer<'_> {
         if self.commit_interval.is_none() || offsets.is_empty() {
             return;
         }
-        let committed = match &self.member {
-            Some(Membership::Classic(member)) => member.commit(offsets).await,
-            Some(Membership::Modern(member)) => member.commit(offsets).await,
-            None => Ok(()),
+        let (group, member) = match &self.member {
+            Some(Membership::Classic(it)) => (&it.group, (it.id.as_str(), it.generation)),
+            Some(Membership::Modern(it)) => (&it.group, (it.id.as_str(), it.epoch)),
+            None => return,
         };
-        if let Err(error) = committed {
-            console::error(&format!("WARN Offset commit failed: {error}\n"));
+        if let Err(error) = self.client.commit(group, Some(member), offsets).await {
+            console::error(&format!("WARN Offset commit failed: {}\n", Exception::from(error)));
         }
     }
 

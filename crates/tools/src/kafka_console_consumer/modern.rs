@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_client::{Client, Destination, by_topic, partitions_of, text, topic_name};
 use ottla_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     consumer_group_heartbeat_request::TopicPartitions,
@@ -13,10 +14,8 @@ use ottla_types::{CollectTree as _, TopicId, TopicPartition};
 
 use super::REBALANCE_TIMEOUT;
 use crate::{
-    admin::{by_topic, text, topic_name},
-    client::{Client, Destination, Settings},
+    Exception, Result, Settings,
     console_consumers::{JOIN, LEAVE, heartbeat_interval, is_fenced, member_id},
-    exception::{Exception, Result},
 };
 
 /// Epoch with which a static member leaves. Its partitions stay reserved for it until the session times out.
@@ -29,10 +28,10 @@ pub(super) struct Member<'a> {
     /// The subscription.
     pub(super) topics: Vec<String>,
     /// Member id. The client chooses it (KIP-1082).
-    id: String,
+    pub(super) id: String,
     instance_id: Option<String>,
     assignor: Option<String>,
-    epoch: i32,
+    pub(super) epoch: i32,
     /// The latest assignment received from the coordinator.
     assignment: Vec<(TopicId, Vec<i32>)>,
     topic_names: BTreeMap<TopicId, String>,
@@ -79,7 +78,7 @@ impl<'a> Member<'a> {
             .with_subscribed_topic_names(Some(self.topics.iter().map(|topic| topic_name(topic)).collect()))
             .with_server_assignor(self.assignor.as_deref().map(text))
             .with_topic_partitions(Some(self.with_ids(owned)));
-        let response = match self.send(&request).await {
+        let response = match self.send(request).await {
             Err(error) if is_fenced(&error) => {
                 self.epoch = JOIN;
                 self.assignment.clear();
@@ -112,26 +111,14 @@ impl<'a> Member<'a> {
             self.topic_names =
                 self.client.topics().await?.into_iter().map(|topic| (topic.id, topic.name)).collect_tree();
         }
-        let mut partitions = BTreeSet::new();
-        for (id, indexes) in &self.assignment {
-            let Some(name) = self.topic_names.get(id) else { continue };
-            partitions.extend(indexes.iter().map(|index| TopicPartition::new(name.as_str(), *index)));
-        }
-        Ok(partitions)
-    }
-
-    /// Commits offsets with the member epoch.
-    ///
-    /// # Errors
-    /// The coordinator's error.
-    pub(super) async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
-        Ok(self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await?)
+        let known = self.assignment.iter().filter_map(|(id, it)| Some((self.topic_names.get(id)?, it)));
+        Ok(known.flat_map(|(name, indexes)| partitions_of(name, indexes)).collect_tree())
     }
 
     /// Leaves the group. Errors are ignored, because the coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
         let epoch = if self.instance_id.is_some() { LEAVE_STATIC } else { LEAVE };
-        let _ = self.send(&self.request(epoch)).await;
+        let _ = self.send(self.request(epoch)).await;
     }
 
     fn request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
@@ -142,13 +129,9 @@ impl<'a> Member<'a> {
             .with_instance_id(self.instance_id.as_deref().map(text))
     }
 
-    async fn send(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<ConsumerGroupHeartbeatResponse> {
-        let request = |_| request.clone();
-        self.client
-            .call("consumerGroupHeartbeat", Destination::Group(&self.group), request, |_, response| {
-                Exception::check(response.error_code, response.error_message.as_deref())?;
-                Ok(response)
-            })
-            .await
+    async fn send(&self, request: ConsumerGroupHeartbeatRequest) -> Result<ConsumerGroupHeartbeatResponse> {
+        let to = Destination::Group(&self.group);
+        let response = self.client.send("consumerGroupHeartbeat", to, request).await?;
+        Exception::check(response.error_code, response.error_message.as_deref()).map(|()| response)
     }
 }

@@ -2,11 +2,7 @@
 
 use ottla_record_text::{OwnedHeaders, OwnedRecord};
 
-use crate::{
-    client::Settings,
-    exception::{Exception, Result},
-    hints,
-};
+use crate::{Exception, Result, Settings, hints, java};
 
 /// The reader's known properties, which are used to suggest corrections for misspelled ones.
 const KEYS: &[&str] = &[
@@ -43,17 +39,15 @@ impl LineReader {
     /// Two separators are the same.
     pub(super) fn new(settings: &Settings) -> Result<Self> {
         hints::suggest_keys(settings, KEYS);
-        let is_true =
-            |key: &str| settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
         let text = |key: &str, default: &str| settings.get(key).unwrap_or(default).to_owned();
         let reader = Self {
-            parse_key: is_true("parse.key"),
+            parse_key: settings.is_true("parse.key", false),
             key_separator: text("key.separator", "\t"),
-            parse_headers: is_true("parse.headers"),
+            parse_headers: settings.is_true("parse.headers", false),
             headers_delimiter: text("headers.delimiter", "\t"),
             headers_separator: text("headers.separator", ","),
             headers_key_separator: text("headers.key.separator", ":"),
-            ignore_error: is_true("ignore.error"),
+            ignore_error: settings.is_true("ignore.error", false),
             null_marker: settings.get("null.marker").map(str::to_owned),
             line: 0,
         };
@@ -117,10 +111,7 @@ impl LineReader {
     }
 
     fn headers(&self, text: &str) -> Result<OwnedHeaders> {
-        let mut parts: Vec<&str> = text.split(&self.headers_separator).collect();
-        while parts.len() > 1 && parts.last().is_some_and(|last| last.is_empty()) {
-            parts.pop();
-        }
+        let parts = java::without_trailing_empty(text.split(&self.headers_separator).collect());
         let null = self.null_marker.as_deref();
         let header = |pair: &str| match pair.split_once(&self.headers_key_separator) {
             Some((key, _)) if Some(key) == null => Err(Exception::kafka(format!(

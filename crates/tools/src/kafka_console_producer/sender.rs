@@ -1,13 +1,12 @@
 //! Sends records with the settings and the error messages of Kafka's console producer.
 
-use ottla_client::ProduceOptions;
+use ottla_client::{Client, ProduceOptions};
 use ottla_record_text::OwnedRecord;
 
 use crate::{
-    client::{Client, Settings, config},
-    console,
-    exception::{Exception, Result},
-    hints,
+    Exception, Result, Settings,
+    client::config,
+    console, hints,
     topic_writer::{OutgoingRecord, TopicWriter, WriterOptions, codec_named},
 };
 
@@ -65,26 +64,16 @@ impl<'a> Sender<'a> {
     pub(super) async fn send(&mut self, records: Vec<OwnedRecord>) -> Result<()> {
         let records: Vec<_> =
             records.into_iter().map(|record| OutgoingRecord { record, ..Default::default() }).collect();
-        if !records.is_empty()
-            && self.writer.is_none()
-            && let Err(error) = self.create_writer().await
-        {
-            return self.report_failure(records.iter().collect(), error);
+        if !records.is_empty() && self.writer.is_none() {
+            let leaders = match hints::leaders_for_writing(self.client, self.topic).await {
+                Ok(leaders) => leaders,
+                Err(error) => return self.report_failure(records.iter().collect(), error.into()),
+            };
+            self.writer = Some(TopicWriter::new(self.client, self.topic, leaders, self.options));
         }
         let Some(writer) = &mut self.writer else { return Ok(()) };
         let failed = writer.write(&records).await;
         failed.into_iter().try_for_each(|(records, error)| self.report_failure(records, error.into()))
-    }
-
-    /// Looks up the topic, which the brokers may create automatically.
-    async fn create_writer(&mut self) -> Result<()> {
-        let is_new = hints::is_topic_missing(self.client, self.topic).await?;
-        let leaders = self.client.leaders_for_writing(self.topic).await?;
-        if is_new {
-            hints::report_created_topic(self.client, self.topic).await;
-        }
-        self.writer = Some(TopicWriter::new(self.client, self.topic, leaders, self.options));
-        Ok(())
     }
 
     /// Returns the error with `--sync`. Otherwise prints it for each record.

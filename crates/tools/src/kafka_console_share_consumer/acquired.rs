@@ -22,7 +22,7 @@ use ottla_codec::messages::{
 };
 use ottla_types::{SharedSort as _, TopicPartition};
 
-use crate::{console_consumers::ConsumedRecord, exception::Exception};
+use crate::{Exception, console_consumers::ConsumedRecord};
 
 /// The acknowledge type of an offset. The discriminant is its code in ShareAcknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,8 +33,8 @@ use super::{
     session::{AcquireLimit, FetchedRecords, Partitions, Session},
 };
 use crate::{
+    Exception, Result,
     console_consumers::{REQUEST_TIMEOUT, RETRY_BACKOFF, none_if_retriable},
-    exception::{Exception, Result},
     hints,
 };
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::{Client, Destination, text, topic_name};
 use ottla_codec::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_types::{CollectTree as _, TopicId};
 use tokio::{
@@ -10,12 +11,10 @@ use tokio::{
 };
 
 use crate::{
-    admin::{text, topic_name},
-    client::{Client, Destination},
+    Exception, Result,
     console_consumers::{
         CLOSE_TIMEOUT, JOIN, LEAVE, RETRY_BACKOFF, heartbeat_interval, is_fenced, member_id,
     },
-    exception::{Exception, Result},
 };
 
 /// The partitions of a member.
@@ -47,7 +46,7 @@ impl<'a> Member<'a> {
             // Every request includes the subscription, so that every response includes the assignment and a
             // lost response does no harm.
             let request = self.request(epoch).with_subscribed_topic_names(Some(vec![topic_name(self.topic)]));
-            let pause = match self.send(&request).await {
+            let pause = match self.send(request).await {
                 Ok(response) => {
                     epoch = response.member_epoch;
                     if let Some(assignment) = response.assignment {
@@ -72,7 +71,7 @@ impl<'a> Member<'a> {
 
     /// Leaves the group. Errors are ignored, because the coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
-        let _ = timeout(CLOSE_TIMEOUT, self.send(&self.request(LEAVE))).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.send(self.request(LEAVE))).await;
     }
 
     fn request(&self, epoch: i32) -> ShareGroupHeartbeatRequest {
@@ -82,13 +81,9 @@ impl<'a> Member<'a> {
             .with_member_epoch(epoch)
     }
 
-    async fn send(&self, request: &ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse> {
-        let request = |_| request.clone();
-        self.client
-            .call("shareGroupHeartbeat", Destination::Group(self.group), request, |_, response| {
-                Exception::check(response.error_code, response.error_message.as_deref())?;
-                Ok(response)
-            })
-            .await
+    async fn send(&self, request: ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse> {
+        let response =
+            self.client.send("shareGroupHeartbeat", Destination::Group(self.group), request).await?;
+        Exception::check(response.error_code, response.error_message.as_deref()).map(|()| response)
     }
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ottla_client::Error;
+use ottla_client::{Destination, Error, text};
 use ottla_codec::messages::{
     ShareAcknowledgeRequest, ShareFetchRequest,
     share_acknowledge_request::AcknowledgeTopic,
@@ -18,11 +18,8 @@ use tokio::time::sleep;
 
 use super::{acquired::Acknowledgements, member::Member};
 use crate::{
-    admin::text,
-    client::Destination,
-    console,
+    Exception, Result, console,
     console_consumers::{MAX_BYTES, MAX_WAIT, RETRY_BACKOFF},
-    exception::{Exception, Result},
 };
 
 /// Epoch of a request that opens a session.
@@ -155,11 +152,8 @@ impl<'a> Session<'a> {
             let topic = FetchTopic::default().with_topic_id(self.partitions.topic.0);
             request.topics = vec![topic.with_partitions(partitions.collect())];
         }
-        let sent = self
-            .member
-            .client
-            .once("shareFetch", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
-        let (_, response) = sent.await?;
+        let to = Destination::Node(self.leader);
+        let (_, response) = self.member.client.once("shareFetch", to, TIMEOUT, |_| request).await?;
         check(response.error_code, response.error_message.as_deref())?;
         Ok(response.responses.into_iter().flat_map(|topic| topic.partitions).collect())
     }
@@ -175,10 +169,8 @@ impl<'a> Session<'a> {
             let topic = AcknowledgeTopic::default().with_topic_id(self.partitions.topic.0);
             request.topics = vec![topic.with_partitions(partitions)];
         }
-        let sent =
-            self.member
-                .client
-                .once("shareAcknowledge", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
+        let to = Destination::Node(self.leader);
+        let sent = self.member.client.once("shareAcknowledge", to, TIMEOUT, |_| request.clone());
         let response = sent.await.map_err(Exception::from).and_then(|(_, response)| {
             check(response.error_code, response.error_message.as_deref()).map(|()| response)
         });

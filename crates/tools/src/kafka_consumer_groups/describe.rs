@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::{Client, CommittedOffset, Error, Group, Member, OffsetSpec, by_topic};
 use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::group_ids;
 use crate::{
-    admin::{CommittedOffset, Group, Member, OffsetSpec, by_topic},
-    client::Client,
-    console::{self, Console},
-    exception::{Exception, Result},
-    group_tools::{or_dash, print_error},
+    Console, Exception, ParsedOptions, Result, console,
+    group_tools::{
+        or_dash, print_error,
+        reset::{Offsets, leaders},
+    },
     java,
-    options::ParsedOptions,
     table::{Table, Width},
 };
 
@@ -23,21 +23,16 @@ pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: 
         groups.insert(id, group);
     }
     let verbose = options.has("verbose");
+    if options.has("members") || options.has("state") {
+        let show = if options.has("members") { show_members } else { show_state };
+        return groups.values().try_for_each(|group| show(group, verbose, console));
+    }
     // Nothing is printed if one of the groups has an error.
     let mut offsets = Vec::new();
-    if !options.has("members") && !options.has("state") {
-        for group in groups.values() {
-            offsets.push(offset_rows(client, group).await?);
-        }
-        groups
-            .values()
-            .zip(offsets)
-            .try_for_each(|(group, rows)| show_offsets(group, &rows, verbose, console))
-    } else if options.has("members") {
-        groups.values().try_for_each(|group| show_members(group, verbose, console))
-    } else {
-        groups.values().try_for_each(|group| show_state(group, verbose, console))
+    for group in groups.values() {
+        offsets.push((group, offset_rows(client, group).await?));
     }
+    offsets.iter().try_for_each(|(group, rows)| show_offsets(group, rows, verbose, console))
 }
 
 /// Prints a notice if the group is dead, empty or rebalancing. Returns true if the group has rows to show.
@@ -69,8 +64,7 @@ struct Row<'a> {
 /// Returns the rows of the offsets table. Assigned partitions come first, starting with the member that has
 /// the most partitions, and unassigned partitions come last.
 async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>> {
-    let wrapped = |error: Exception| error.wrap_in_execution_exception().wrap_in_runtime_exception();
-    let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
+    let committed = client.committed(&group.id).await.map_err(Exception::unchecked)?;
     let mut members: Vec<&Member> =
         group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
     members.shared_sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
@@ -80,7 +74,7 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
     let unassigned = committed.keys().filter(|at| !assigned(at)).cloned().collect();
     by_member.push((None, unassigned));
     let all: Vec<TopicPartition> = by_member.iter().flat_map(|(_, partitions)| partitions).cloned().collect();
-    let ends = end_offsets(client, &all).await.map_err(wrapped)?;
+    let ends = end_offsets(client, &all).await.map_err(Exception::unchecked)?;
     let mut rows = Vec::new();
     for (member, mut partitions) in by_member {
         partitions.shared_sort_by(Ord::cmp);
@@ -95,23 +89,10 @@ async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a
 }
 
 /// Returns the log end offsets of partitions with a leader.
-async fn end_offsets(
-    client: &Client,
-    partitions: &[TopicPartition],
-) -> Result<BTreeMap<TopicPartition, i64>> {
-    let topics: Vec<String> = by_topic(partitions).into_keys().map(str::to_owned).collect();
-    if topics.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let topics = client.describe_topics(&topics, 2000).await?;
-    let has_leader = |at: &&TopicPartition| {
-        topics.iter().any(|topic| {
-            *topic.name == *at.topic
-                && !topic.partitions.iter().any(|one| one.index == at.partition && one.leader < 0)
-        })
-    };
-    let led: Vec<TopicPartition> = partitions.iter().filter(has_leader).cloned().collect();
-    Ok(client.offsets(&led, OffsetSpec::LATEST).await?)
+async fn end_offsets(client: &Client, partitions: &[TopicPartition]) -> Result<Offsets, Error> {
+    let leaders = leaders(client, partitions).await?;
+    let has_leader = |at: &&TopicPartition| leaders.get(*at).is_none_or(|leader| *leader >= 0);
+    client.offsets(&Vec::from_iter(partitions.iter().filter(has_leader).cloned()), OffsetSpec::LATEST).await
 }
 
 fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Console) -> Result<()> {

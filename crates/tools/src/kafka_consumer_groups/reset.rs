@@ -1,16 +1,14 @@
 //! `--reset-offsets`: resets the offsets of each selected group that has no members. The new offsets are
 //! computed by [`Reset`].
 
+use ottla_client::Client;
 use ottla_types::TopicPartition;
 
 use super::group_ids;
 use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Exit},
+    Console, Exception, Exit, ParsedOptions,
     group_tools::reset::{Offsets, Reset, WIDTHS, check_partitions, is_inactive, selected_partitions, show},
     java,
-    options::ParsedOptions,
 };
 
 pub(super) async fn reset(

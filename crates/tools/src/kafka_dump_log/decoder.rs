@@ -12,7 +12,7 @@ use ottla_codec::{
     text,
 };
 
-use crate::exception::Exception;
+use crate::Exception;
 
 /// The way in which the keys and values of a log are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +61,6 @@ impl PrimitiveDecoder {
     }
 }
 
-/// The fields of a record that decoders need.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RecordContents<'a> {
-    pub(super) offset: i64,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
-}
-
 /// The formatted key and value of a record, each `None` if absent.
 pub(super) type FormattedKeyValue = (Option<String>, Option<String>);
 
@@ -78,8 +70,12 @@ impl Decoder {
     ///
     /// # Errors
     /// Returns an error in the cases in which Kafka's tool also aborts.
-    pub(super) fn print(self, record: RecordContents<'_>) -> Result<FormattedKeyValue> {
-        let RecordContents { offset, key, value } = record;
+    pub(super) fn print(
+        self,
+        offset: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<FormattedKeyValue> {
         let names = match self {
             Self::Plain { key: keys, value: values } => {
                 let key = key.map(|key| keys.print(key)).transpose()?;
@@ -101,17 +97,10 @@ impl Decoder {
         let Some(key) = key else {
             let problem = "using the specified decoder (message had a missing key)";
             let text = format!("Failed to decode message at offset {offset} {problem}");
-            return Err(Exception::new("java.lang.RuntimeException", text).into());
+            return Err(Exception::runtime(text).into());
         };
-        Ok(match format_coordinator_record(key, value, names) {
-            Ok(printed) => printed,
-            Err(PrintError::Type(unknown)) => {
-                (Some(format!("Unknown record type {unknown} at offset {offset}, skipping.")), None)
-            }
-            Err(PrintError::Other(error)) => {
-                (Some(format!("Error at offset {offset}, skipping. {error}")), None)
-            }
-        })
+        Ok(format_coordinator_record(offset, key, value, names)
+            .unwrap_or_else(|error| (Some(format!("Error at offset {offset}, skipping. {error}")), None)))
     }
 }
 
@@ -140,31 +129,24 @@ fn screaming_snake_case(name: &str) -> String {
     out
 }
 
-/// A reason why a coordinator's record cannot be printed.
-enum PrintError {
-    /// The type of the record is unknown.
-    Type(i16),
-    Other(String),
-}
-
 /// Formats a record of a coordinator's internal topic as JSON. The key begins with the record type, and the
 /// value with its version. `names` maps a record type to the schema names of its key and value.
 fn format_coordinator_record(
+    offset: i64,
     key: &[u8],
     value: Option<&[u8]>,
     names: fn(i16) -> Option<(&'static str, &'static str)>,
-) -> Result<FormattedKeyValue, PrintError> {
+) -> Result<FormattedKeyValue, String> {
     let version = |bytes, field_name| {
-        read_version(bytes)
-            .map_err(|_| PrintError::Other(format!("Could not read version from {field_name}'s buffer.")))
+        read_version(bytes).map_err(|_| format!("Could not read version from {field_name}'s buffer."))
     };
     let record_type = version(key, "key")?;
-    let (key_name, value_name) = names(record_type).ok_or(PrintError::Type(record_type))?;
+    let Some((key_name, value_name)) = names(record_type) else {
+        return Ok((Some(format!("Unknown record type {record_type} at offset {offset}, skipping.")), None));
+    };
     let read = |name, version, bytes: &[u8], reported_version, field_name| {
         json::read(name, version, Bytes::copy_from_slice(&bytes[2..])).map_err(|error| {
-            PrintError::Other(format!(
-                "Could not read record with version {reported_version} from {field_name}'s buffer due to: {error}."
-            ))
+            format!("Could not read record with version {reported_version} from {field_name}'s buffer due to: {error}.")
         })
     };
     let data = read(key_name, 0, key, record_type, "key")?;
@@ -172,8 +154,7 @@ fn format_coordinator_record(
     let Some(value) = value else { return Ok((Some(key), Some("<DELETE>".to_owned()))) };
     let version = version(value, "value")?;
     if !json::has_version(value_name, version) {
-        let error = format!("Found an unknown record version {version} for {record_type} type");
-        return Err(PrintError::Other(error));
+        return Err(format!("Found an unknown record version {version} for {record_type} type"));
     }
     let mut data = read(value_name, version, value, version, "value")?;
     if value_name == "GroupMetadataValue" {

@@ -11,6 +11,7 @@ use super::{
     problems::Problems,
     producers,
 };
+use crate::java;
 
 /// File name of the first metadata snapshot of a formatted log directory.
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
@@ -65,16 +66,8 @@ pub(super) fn dump(
 
 /// Normalizes a path as Java does, by removing repeated and trailing slashes.
 fn normalize(path: &str) -> String {
-    let mut out = String::with_capacity(path.len());
-    for char in path.chars() {
-        if char != '/' || !out.ends_with('/') {
-            out.push(char);
-        }
-    }
-    if out.len() > 1 && out.ends_with('/') {
-        out.pop();
-    }
-    out
+    let root = if path.starts_with('/') { "/" } else { "" };
+    root.to_owned() + &java::join(path.split('/').filter(|part| !part.is_empty()), "/")
 }
 
 /// Returns the path with the current directory in front, if it is relative.

@@ -19,7 +19,7 @@ use super::{
     problems::Problems,
     segment::{Entry, Segment},
 };
-use crate::exception::Exception;
+use crate::Exception;
 
 /// The path of an index file, from which the paths of the segment's other files are derived.
 pub(super) struct IndexPaths<'a> {

@@ -7,12 +7,10 @@ use ottla_codec::persisted::{
     control::{ControlType, decode_marker},
     json,
 };
-use ottla_records::{Batch, BatchHeader, Codec, RecordView, TimestampType};
+use ottla_records::{Batch, BatchHeader, RecordView, TimestampType};
 
 use super::{
-    Settings,
-    decoder::RecordContents,
-    java_optional,
+    Settings, java_optional,
     legacy::Message,
     problems::Problems,
     segment::{Entry, Segment},
@@ -58,73 +56,41 @@ pub(super) fn dump(
 }
 
 fn batch_line(batch: &Batch, position: u64, out: &mut dyn Write) -> Result<()> {
-    let BatchHeader { base_offset, base_sequence, producer_id, producer_epoch, .. } = batch.header;
     let header = &batch.header;
+    let BatchHeader { base_offset, base_sequence, producer_id, producer_epoch, .. } = header;
+    let BatchHeader { records_count, partition_leader_epoch, max_timestamp, crc, .. } = header;
     let codec = header.compression()?;
     writeln!(
         out,
-        "baseOffset: {base_offset} lastOffset: {} count: {} baseSequence: {base_sequence} lastSequence: {} \
-         producerId: {producer_id} producerEpoch: {producer_epoch} partitionLeaderEpoch: {} \
-         isTransactional: {} isControl: {} deleteHorizonMs: {} {}",
+        "baseOffset: {base_offset} lastOffset: {} count: {records_count} baseSequence: {base_sequence} \
+         lastSequence: {} producerId: {producer_id} producerEpoch: {producer_epoch} \
+         partitionLeaderEpoch: {partition_leader_epoch} isTransactional: {} isControl: {} \
+         deleteHorizonMs: {} position: {position} {}: {max_timestamp} size: {} magic: 2 \
+         compresscodec: {codec} crc: {crc} isvalid: {}",
         header.last_offset(),
-        header.records_count,
         header.last_sequence(),
-        header.partition_leader_epoch,
         header.is_transactional(),
         header.is_control(),
         java_optional(header.delete_horizon()),
-        BatchSummary {
-            position,
-            timestamp_type: Some(header.timestamp_type()),
-            timestamp: header.max_timestamp,
-            size: batch.bytes.len(),
-            magic: 2,
-            codec,
-            crc: header.crc,
-            valid: batch.verify_crc().is_ok(),
-        },
+        timestamp_name(Some(header.timestamp_type())),
+        batch.bytes.len(),
+        batch.verify_crc().is_ok(),
     )?;
     Ok(())
 }
 
 fn message_line(message: &Message, position: u64, out: &mut dyn Write) -> Result<()> {
-    let summary = BatchSummary {
-        position,
-        timestamp_type: message.timestamp_type(),
-        timestamp: message.timestamp,
-        size: message.size(),
-        magic: message.magic,
-        codec: message.codec().context("the compression type does not exist")?,
-        crc: message.crc,
-        valid: message.is_valid(),
-    };
-    writeln!(out, "offset: {} {summary}", message.offset)?;
+    let Message { offset, timestamp, magic, crc, .. } = message;
+    let kind = timestamp_name(message.timestamp_type());
+    let codec = message.codec().context("the compression type does not exist")?;
+    let size = message.size();
+    let valid = message.is_valid();
+    writeln!(
+        out,
+        "offset: {offset} position: {position} {kind}: {timestamp} size: {size} magic: {magic} \
+         compresscodec: {codec} crc: {crc} isvalid: {valid}"
+    )?;
     Ok(())
-}
-
-/// The end of a batch's line, which is the same for all formats.
-struct BatchSummary {
-    position: u64,
-    timestamp_type: Option<TimestampType>,
-    timestamp: i64,
-    size: usize,
-    magic: u8,
-    codec: Codec,
-    crc: u32,
-    valid: bool,
-}
-
-impl std::fmt::Display for BatchSummary {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { position, timestamp, size, magic, crc, valid, .. } = self;
-        let kind = timestamp_name(self.timestamp_type);
-        let codec = self.codec.name();
-        write!(
-            f,
-            "position: {position} {kind}: {timestamp} size: {size} magic: {magic} compresscodec: {codec} \
-             crc: {crc} isvalid: {valid}"
-        )
-    }
 }
 
 const fn timestamp_name(kind: Option<TimestampType>) -> &'static str {
@@ -154,11 +120,7 @@ impl RecordPrinter<'_> {
                 self.print_metadata(header, &record)?;
             }
             if !header.is_control() {
-                self.print_contents(RecordContents {
-                    offset: record.offset,
-                    key: record.key,
-                    value: record.value,
-                })?;
+                self.print_contents(record.offset, record.key, record.value)?;
             }
             writeln!(self.out)?;
         }
@@ -182,7 +144,7 @@ impl RecordPrinter<'_> {
                      isValid: {valid} crc: {crc}"
                 )?;
             }
-            self.print_contents(RecordContents { offset, key, value })?;
+            self.print_contents(offset, key, value)?;
             writeln!(self.out)?;
         }
         Ok(())
@@ -244,10 +206,10 @@ impl RecordPrinter<'_> {
     }
 
     /// Prints the key and the value, if the options select a decoder.
-    fn print_contents(&mut self, record: RecordContents<'_>) -> Result<()> {
+    fn print_contents(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<()> {
         let Some(decoder) = self.settings.decoder else { return Ok(()) };
         let mut prefix = if self.settings.skip_metadata { "| " } else { " " };
-        let (key, value) = decoder.print(record)?;
+        let (key, value) = decoder.print(offset, key, value)?;
         if let Some(key) = key {
             write!(self.out, "{prefix}key: {key}")?;
             prefix = " ";

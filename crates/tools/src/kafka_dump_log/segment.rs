@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_records::{Batch, legacy::MIN_SIZE};
 
 use super::legacy::Message;
-use crate::exception::Exception;
+use crate::Exception;
 
 /// Length of an entry up to and including its magic byte, which is at the same position in all formats.
 const PREFIX_LEN: u64 = 17;

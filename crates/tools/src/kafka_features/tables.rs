@@ -4,7 +4,7 @@ use ottla_controller_core::{LATEST, MIN_RELEASE_FOR_ELR, Release, supported_feat
 use ottla_types::CollectTree as _;
 
 use super::{ELR_VERSION, Levels, METADATA_VERSION, parse_feature, parse_release};
-use crate::{console::Console, subcommands::ParsedCommand};
+use crate::{Console, subcommands::ParsedCommand};
 
 const KRAFT_VERSION: &str = "kraft.version";
 /// First level of `metadata.version` whose release has dynamic voters: 3.9-IV0.

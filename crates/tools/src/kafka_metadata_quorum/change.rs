@@ -2,17 +2,12 @@
 
 use std::path::Path;
 
+use ottla_client::{Client, Destination, Error, text};
 use ottla_codec::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener};
 use ottla_types::TopicId;
 
 use super::describe::show_address;
-use crate::{
-    admin::text,
-    client::{Client, Destination, Settings},
-    console::Console,
-    exception::{Exception, Result},
-    java,
-};
+use crate::{Console, Exception, Result, Settings, java};
 
 /// Returns the error for a configuration file that does not describe a controller.
 fn no_controller(problem: &str) -> Exception {
@@ -30,25 +25,19 @@ pub(super) async fn add(
     let directory = directory_id(properties)?;
     let listeners = listeners(properties)?;
     if !dry_run {
-        let request = |_| {
-            AddRaftVoterRequest::default()
-                .with_cluster_id(None)
-                .with_voter_id(id)
-                .with_voter_directory_id(directory.0)
-                .with_listeners(listeners.clone())
-                .with_timeout_ms(30_000)
-        };
-        let response = client.call("addRaftVoter", Destination::Controller, request, |_, response| {
-            Exception::check(response.error_code, response.error_message.as_deref())
-        });
-        response.await.map_err(Exception::wrap_in_execution_exception)?;
+        let request = AddRaftVoterRequest::default()
+            .with_cluster_id(None)
+            .with_voter_id(id)
+            .with_voter_directory_id(directory.0)
+            .with_listeners(listeners.clone())
+            .with_timeout_ms(30_000);
+        let response = client.send("addRaftVoter", Destination::Controller, request).await;
+        response
+            .and_then(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            .map_err(Exception::from_future)?;
     }
-    let listeners: Vec<_> = listeners
-        .iter()
-        .map(|listener| show_address(&listener.name, &listener.host, listener.port))
-        .collect();
+    let listeners = java::join(listeners.iter().map(|it| show_address(&it.name, &it.host, it.port)), ", ");
     let done = if dry_run { "DRY RUN of adding" } else { "Added" };
-    let listeners = listeners.join(", ");
     console.line(format_args!(
         "{done} controller {id} with directory id {directory} and endpoints: {listeners}"
     ));
@@ -135,14 +124,12 @@ pub(super) async fn remove(
         ))
     })?;
     if !dry_run {
-        let request = |_| {
-            let request = RemoveRaftVoterRequest::default().with_cluster_id(None);
-            request.with_voter_id(id).with_voter_directory_id(directory.0)
-        };
-        let response = client.call("removeRaftVoter", Destination::Controller, request, |_, response| {
-            Exception::check(response.error_code, response.error_message.as_deref())
-        });
-        response.await.map_err(Exception::wrap_in_execution_exception)?;
+        let request = RemoveRaftVoterRequest::default().with_cluster_id(None);
+        let request = request.with_voter_id(id).with_voter_directory_id(directory.0);
+        let response = client.send("removeRaftVoter", Destination::Controller, request).await;
+        response
+            .and_then(|it| Error::check(it.error_code, it.error_message.as_deref()))
+            .map_err(Exception::from_future)?;
     }
     // Kafka prints two spaces after the verb.
     let done = if dry_run { "DRY RUN of removing " } else { "Removed " };

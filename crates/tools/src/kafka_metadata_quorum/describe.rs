@@ -3,16 +3,11 @@
 
 use std::fmt::Write as _;
 
-use ottla_client::Quorum;
+use ottla_client::{Client, Quorum};
 use ottla_codec::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use ottla_types::{Clock, SystemClock, show_id};
 
-use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    table,
-};
+use crate::{Console, Exception, Result, java, table::Table};
 
 /// Returns replicas as a list of JSON objects.
 fn show(quorum: &Quorum, replicas: &[ReplicaState]) -> String {
@@ -28,11 +23,9 @@ fn show_replica(quorum: &Quorum, replica: &ReplicaState) -> String {
     let node = quorum.nodes.iter().find(|node| node.node_id == replica.replica_id);
     let listeners = node.map(|node| node.listeners.as_slice()).unwrap_or_default();
     if !listeners.is_empty() {
-        let addresses: Vec<_> = listeners
-            .iter()
-            .map(|listener| format!("\"{}\"", show_address(&listener.name, &listener.host, listener.port)))
-            .collect();
-        let _ = write!(text, ", \"endpoints\": [{}]", addresses.join(", "));
+        let addresses =
+            listeners.iter().map(|it| format!("\"{}\"", show_address(&it.name, &it.host, it.port)));
+        let _ = write!(text, ", \"endpoints\": [{}]", java::join(addresses, ", "));
     }
     text + "}"
 }
@@ -88,29 +81,21 @@ pub(super) async fn replication(client: &Client, human_readable: bool, console: 
         .into_iter()
         .chain(followers.map(|voter| (voter, "Follower")))
         .chain(quorum.state.observers.iter().map(|observer| (observer, "Observer")));
-    let headings = [
-        "NodeId",
-        "DirectoryId",
-        "LogEndOffset",
-        "Lag",
-        "LastFetchTimestamp",
-        "LastCaughtUpTimestamp",
-        "Status",
-    ];
-    let mut rows = vec![headings.map(str::to_owned)];
     let time = |time, name| if human_readable { ago(time, name) } else { Ok(time.to_string()) };
+    let mut rows = Vec::new();
     for (replica, status) in replicas {
-        rows.push([
-            replica.replica_id.0.to_string(),
-            show_id(replica.replica_directory_id),
-            replica.log_end_offset.to_string(),
-            (leader.log_end_offset - replica.log_end_offset).to_string(),
-            time(replica.last_fetch_timestamp, "last fetch")?,
-            time(replica.last_caught_up_timestamp, "last caught up")?,
-            status.to_owned(),
-        ]);
+        let fetched = time(replica.last_fetch_timestamp, "last fetch")?;
+        rows.push((replica, fetched, time(replica.last_caught_up_timestamp, "last caught up")?, status));
     }
-    table::print_with_tabs(&rows, console);
+    let mut table = Table::new(rows);
+    table.fitted_column("NodeId", |(it, ..)| it.replica_id.0.to_string());
+    table.fitted_column("DirectoryId", |(it, ..)| show_id(it.replica_directory_id));
+    table.fitted_column("LogEndOffset", |(it, ..)| it.log_end_offset.to_string());
+    table.fitted_column("Lag", |(it, ..)| (leader.log_end_offset - it.log_end_offset).to_string());
+    table.fitted_column("LastFetchTimestamp", |(_, fetched, ..)| fetched.clone());
+    table.fitted_column("LastCaughtUpTimestamp", |(.., caught_up, _)| caught_up.clone());
+    table.fitted_column("Status", |&(.., status)| status.to_owned());
+    table.print_with_tabs(console);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! `--generate`: proposes a replica assignment, using the same placement rules as for a new topic.
 
-use ottla_client::by_topic;
+use ottla_client::{Client, Node, by_topic};
 use ottla_controller_core::{PlacementSpec, UsableBroker, place};
 use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 
@@ -9,15 +9,7 @@ use super::{
     plan::{Assignment, Dirs, repeated, to_json},
     requests,
 };
-use crate::{
-    client::{Client, Node},
-    console::Console,
-    exception::{Exception, Result},
-    java,
-    options::ParsedOptions,
-    partition_file,
-    random::random,
-};
+use crate::{Console, Exception, ParsedOptions, Result, java, partition_file, random::random};
 
 /// Prints the current replicas of the topics, and a proposal.
 ///

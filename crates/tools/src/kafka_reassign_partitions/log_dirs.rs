@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::Error;
+use ottla_client::{Client, Error};
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::time::{Instant, sleep};
 
@@ -14,11 +14,7 @@ use super::{
     plan::{Assignment, Dirs, Replica},
     plural, requests,
 };
-use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-};
+use crate::{Console, Exception, Result};
 
 /// Backoff before retrying the move of a replica that the broker has not created yet.
 const PAUSE: Duration = Duration::from_millis(100);

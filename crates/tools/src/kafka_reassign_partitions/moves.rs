@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use ottla_client::Client;
 use ottla_types::CollectTree as _;
 
 use super::{
@@ -14,13 +15,7 @@ use super::{
     plan::{Assignment, Dirs, Plan, to_json},
     plural, requests, throttles,
 };
-use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    java,
-    options::ParsedOptions,
-};
+use crate::{Console, Exception, ParsedOptions, Result, java};
 
 /// The option that forbids changing the replication factor.
 pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
@@ -96,7 +91,7 @@ async fn current_assignment(client: &Client, targets: &Assignment) -> Result<Ass
     if missing.is_empty() {
         return Ok(current);
     }
-    let missing = java::join(&java::partition_order(missing, |at| at), ", ");
+    let missing = java::join(java::partition_order(missing, |at| at), ", ");
     Err(requests::unknown(&format!("Unable to find partition: {missing}")))
 }
 

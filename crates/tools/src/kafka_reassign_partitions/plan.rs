@@ -11,9 +11,7 @@ use ottla_types::{CollectTree as _, NodeId, TopicPartition};
 
 use super::{PLAN, commas, failed};
 use crate::{
-    exception::Result,
-    java,
-    options::ParsedOptions,
+    ParsedOptions, Result, java,
     partition_file::{self, TargetAssignment},
 };
 

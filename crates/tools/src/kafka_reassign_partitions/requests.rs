@@ -3,14 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use ottla_client::{Error, Reassignment, ReassignmentCheck};
+use ottla_client::{Client, Error, Reassignment, ReassignmentCheck};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::plan::Assignment;
-use crate::{
-    client::Client,
-    exception::{Exception, Result},
-};
+use crate::{Exception, Result};
 
 /// Maximum number of concurrent requests.
 const AT_ONCE: usize = 16;

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::{ConfigChange, ConfigScope, Resource};
+use ottla_client::{Client, ConfigChange, ConfigScope, Resource};
 use ottla_types::{CollectTree as _, NodeId, TopicPartition, java_string_hash};
 
 use super::{
@@ -21,12 +21,7 @@ use super::{
     plural,
     requests::{self, Moves},
 };
-use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Result},
-    java,
-};
+use crate::{Console, Exception, Result, java};
 
 /// The topic configs that list the throttled replicas: first the senders, then the receivers.
 const REPLICAS: [&str; 2] =

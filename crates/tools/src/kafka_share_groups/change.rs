@@ -2,20 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::Client;
 use ottla_types::ErrorCode;
 
 use super::SHARE;
 use crate::{
-    client::Client,
-    console::Console,
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result,
     group_tools::{
         print_error,
         reset::{Reset, WIDTHS, check_partitions, selected_partitions, show},
         show_deleted,
     },
     java,
-    options::ParsedOptions,
     table::{Table, Width},
 };
 

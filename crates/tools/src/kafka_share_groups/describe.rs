@@ -2,18 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::{Client, Node, ShareGroup, SharePartitionProgress};
 use ottla_codec::messages::share_group_describe_response::Member;
 use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::SHARE;
 use crate::{
-    admin::{ShareGroup, SharePartitionProgress},
-    client::{Client, Node},
-    console::{self, Console},
-    exception::{Exception, Result},
+    Console, Exception, ParsedOptions, Result, console,
     group_tools::{or_dash, print_error},
     java,
-    options::ParsedOptions,
     table::{Table, Width},
 };
 

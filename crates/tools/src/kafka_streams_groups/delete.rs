@@ -8,46 +8,40 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::{Client, GroupListing};
 use ottla_types::ErrorCode;
 
 use super::STREAMS;
 use crate::{
-    admin::GroupListing,
-    client::Client,
-    console::{self, Console},
-    exception::{Exception, Result},
-    group_tools::print_error,
+    Console, Exception, ParsedOptions, Result, console,
+    group_tools::{print_error, show_deleted},
     java,
-    options::ParsedOptions,
 };
 
 pub(super) async fn groups(client: &Client, options: &ParsedOptions, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = STREAMS.ids(client, options).await?.into_iter().collect();
     let listed = STREAMS.all(client).await?;
-    let mut deleted = Vec::new();
-    let mut failed = Vec::new();
+    let mut groups = Vec::new();
     // The groups that had internal topics, each with the result of deleting those topics.
     let mut outcomes = Vec::new();
     for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {
-        if let Err(error) = check_empty(&id, &listed) {
-            failed.push((id, error));
-            continue;
-        }
-        // Find the internal topics first, because the topology is deleted with the group.
-        let topics = match options.has("delete-all-internal-topics") {
-            true => internal_topics(client, &id, console).await,
-            false => Vec::new(),
+        let deleted = async {
+            check_empty(&id, &listed)?;
+            // Find the internal topics first, because the topology is deleted with the group.
+            let topics = match options.has("delete-all-internal-topics") {
+                true => internal_topics(client, &id, console).await,
+                false => Vec::new(),
+            };
+            client.delete_group(&id).await?;
+            if !topics.is_empty() {
+                outcomes.push((id.clone(), delete_topics(client, &topics, console).await));
+            }
+            Ok(())
         };
-        if let Err(error) = client.delete_group(&id).await {
-            failed.push((id, error.into()));
-            continue;
-        }
-        if !topics.is_empty() {
-            outcomes.push((id.clone(), delete_topics(client, &topics, console).await));
-        }
-        deleted.push(id);
+        let deleted: Result<()> = deleted.await;
+        groups.push((id, deleted));
     }
-    show_groups(&deleted, &failed, console);
+    show_deleted("streams", &groups, console);
     show_topics(&outcomes, console);
     Ok(())
 }
@@ -124,21 +118,6 @@ async fn delete_topics(client: &Client, topics: &[String], console: &mut Console
         console.line(format_args!("Failed to delete internal topic: {name}"));
     }
     failed.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
-}
-
-fn show_groups(deleted: &[String], failed: &[(String, Exception)], console: &mut Console) {
-    let ids = deleted.join("', '");
-    if failed.is_empty() {
-        console.line(format_args!("Deletion of requested streams groups ('{ids}') was successful."));
-        return;
-    }
-    print_error(console, "Deletion of some streams groups failed:");
-    for (id, error) in failed {
-        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.with_class_name()));
-    }
-    if !deleted.is_empty() {
-        console.line(format_args!("\nThese streams groups were deleted successfully: '{ids}'."));
-    }
 }
 
 fn show_topics(outcomes: &[(String, Result<()>)], console: &mut Console) {

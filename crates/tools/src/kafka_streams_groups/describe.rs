@@ -2,18 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::{Client, Node, OffsetSpec, StreamsGroup, partitions_of};
 use ottla_codec::messages::streams_group_describe_response::{Assignment, Member};
 use ottla_types::TopicPartition;
 
 use super::STREAMS;
 use crate::{
-    admin::{OffsetSpec, StreamsGroup},
-    client::{Client, Node},
-    console::Console,
-    exception::{Exception, Result},
+    Console, Exception, ParsedOptions, Result,
     group_tools::{or_dash, print_error},
     java,
-    options::ParsedOptions,
     table::{Table, Width},
 };
 
@@ -110,8 +107,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
         {
             let internal = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
             for topic in subtopology.source_topics.iter().chain(internal) {
-                partitions
-                    .extend(task.partitions.iter().map(|index| TopicPartition::new(topic.as_str(), *index)));
+                partitions.extend(partitions_of(topic, &task.partitions));
             }
         }
     }

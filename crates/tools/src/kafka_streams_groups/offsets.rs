@@ -1,18 +1,16 @@
 //! `--reset-offsets` and `--delete-offsets`.
 
+use ottla_client::Client;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{STREAMS, delete::internal_topics};
 use crate::{
-    client::Client,
-    console::{self, Console},
-    exception::{Exception, Exit, Result},
+    Console, Exception, Exit, ParsedOptions, Result, console,
     group_tools::{
         delete_offsets, print_error,
         reset::{Offsets, Reset, check_partitions, is_inactive, selected_partitions, show},
     },
     java,
-    options::ParsedOptions,
     table::Width,
 };
 

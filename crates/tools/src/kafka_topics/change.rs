@@ -1,5 +1,6 @@
 //! `--create`, `--alter` and `--delete`.
 
+use ottla_client::{Client, topic_name};
 use ottla_codec::messages::{
     create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
     create_topics_request::{CreatableReplicaAssignment, CreatableTopic},
@@ -8,14 +9,7 @@ use ottla_config::{Scope, table, validate_topic_override};
 use ottla_types::{ErrorCode, NodeId};
 
 use super::{ensure_found, selected};
-use crate::{
-    admin::topic_name,
-    client::Client,
-    console::Console,
-    exception::{Exception, Result, failed},
-    java,
-    options::ParsedOptions,
-};
+use crate::{Console, Exception, ParsedOptions, Result, exception::failed, java};
 
 /// Milliseconds that the controller may take for a change.
 const TIMEOUT: i32 = 30_000;
@@ -134,21 +128,18 @@ pub(super) async fn alter(client: &Client, options: &ParsedOptions) -> Result<()
     if topics.is_empty() {
         return Ok(());
     }
-    let topics: Vec<_> = topics
-        .into_iter()
-        .map(|topic| {
-            // The assignment also lists the existing partitions, so skip them.
-            let new = assignments.iter().skip(topic.partitions.len()).map(|brokers| {
-                let brokers = brokers.iter().map(|id| (*id).into()).collect();
-                CreatePartitionsAssignment::default().with_broker_ids(brokers)
-            });
-            CreatePartitionsTopic::default()
-                .with_name(topic_name(&topic.name))
-                .with_count(count)
-                .with_assignments((!assignments.is_empty()).then(|| new.collect()))
-        })
-        .collect();
-    Ok(client.create_partitions(topics, TIMEOUT).await?)
+    let topics = topics.into_iter().map(|topic| {
+        // The assignment also lists the existing partitions, so skip them.
+        let new = assignments.iter().skip(topic.partitions.len()).map(|brokers| {
+            let brokers = brokers.iter().map(|id| (*id).into()).collect();
+            CreatePartitionsAssignment::default().with_broker_ids(brokers)
+        });
+        CreatePartitionsTopic::default()
+            .with_name(topic_name(&topic.name))
+            .with_count(count)
+            .with_assignments((!assignments.is_empty()).then(|| new.collect()))
+    });
+    Ok(client.create_partitions(topics.collect(), TIMEOUT).await?)
 }
 
 pub(super) async fn delete(client: &Client, options: &ParsedOptions) -> Result<()> {

@@ -3,18 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Reassignment;
+use ottla_client::{Client, Config, ConfigScope, Destination, Partition, Reassignment, Resource, Topic};
 use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 
 use super::{REPORTS, ensure_found, selected, topic_id};
-use crate::{
-    admin::{Config, ConfigScope, Partition, Resource, Topic, in_printed_order},
-    client::{Client, Destination},
-    console::Console,
-    exception::{Exception, Result},
-    java,
-    options::ParsedOptions,
-};
+use crate::{Console, Exception, ParsedOptions, Result, java};
 
 /// Default of `--partition-size-limit-per-response`.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
@@ -36,10 +29,11 @@ pub(super) async fn describe(client: &Client, options: &ParsedOptions, console: 
     }
     let resources: Vec<_> =
         topics.iter().map(|topic| Resource::new(ConfigScope::Topic, &*topic.name)).collect();
-    let configs = in_printed_order(client.configs(&resources, false).await?);
+    let configs = client.configs(&resources, false).await?;
+    let configs = configs.into_iter().map(|config| Config(java::map_order(config.0, |entry| &entry.name)));
     let live: Vec<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
-    for (topic, config) in topics.iter().zip(&configs) {
-        show(&TopicView { options, topic, config, live: &live, moves: &moves }, console);
+    for (topic, config) in topics.iter().zip(configs) {
+        show(&TopicView { options, topic, config: &config, live: &live, moves: &moves }, console);
     }
     Ok(())
 }
@@ -124,12 +118,9 @@ impl TopicView<'_> {
         let id = if id.is_zero() { String::new() } else { format!("\tTopicId: {id}") };
         let count = partitions.len();
         let factor = partitions.first().map_or(0, |first| self.replication_factor(first));
-        let configs: Vec<_> = self
-            .config
-            .explicit_entries()
-            .map(|entry| format!("{}={}", &*entry.name, entry.value.as_deref().unwrap_or("null")))
-            .collect();
-        let configs = configs.join(",");
+        let entries = self.config.explicit_entries();
+        let configs = entries.map(|it| format!("{}={}", &*it.name, it.value.as_deref().unwrap_or("null")));
+        let configs = java::join(configs, ",");
         format!("Topic: {name}{id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {configs}")
     }
 

@@ -11,18 +11,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::{OpenTransaction, is_overdue};
+use ottla_client::{Client, OpenTransaction, Topic, TransactionFilter, is_overdue};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{now, number, refused};
-use crate::{
-    admin::TransactionFilter,
-    client::Client,
-    console::Console,
-    exception::{Exception, Exit},
-    subcommands::ParsedCommand,
-    table,
-};
+use crate::{Console, Exception, Exit, subcommands::ParsedCommand, table::Table};
 
 /// Milliseconds per minute.
 const MINUTE: i64 = 60_000;
@@ -64,7 +57,16 @@ pub(super) async fn find(
             states.into_iter().flat_map(|(at, all)| all.into_iter().map(move |one| (at.clone(), one)));
         open.extend(producers.filter(|(_, producer)| is_overdue(producer, now(), timeout)));
     }
-    print(&hanging(client, open).await?, console);
+    let mut table = Table::new(hanging(client, open).await?);
+    table.fitted_column("Topic", |(at, _)| at.topic.to_string());
+    table.fitted_column("Partition", |(at, _)| at.partition.to_string());
+    table.fitted_column("ProducerId", |(_, it)| it.producer_id.0.to_string());
+    table.fitted_column("ProducerEpoch", |(_, it)| it.producer_epoch.to_string());
+    table.fitted_column("CoordinatorEpoch", |(_, it)| it.coordinator_epoch.max(-1).to_string());
+    table.fitted_column("StartOffset", |(_, it)| it.current_txn_start_offset.to_string());
+    table.fitted_column("LastTimestamp", |(_, it)| it.last_timestamp.to_string());
+    table.fitted_column("Duration(min)", |(_, it)| ((now() - it.last_timestamp) / MINUTE).to_string());
+    table.print_with_tabs(console);
     Ok(())
 }
 
@@ -80,13 +82,12 @@ async fn replicas(
         let missing = Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None);
         return Err(refused("Failed to describe 1 topics", missing));
     }
-    let mut partitions = Vec::new();
-    for one in topics.iter().filter(|one| topic.is_none_or(|topic| one.name == topic)) {
-        let here =
-            one.partitions.iter().filter(|one| broker.is_none_or(|broker| one.replicas.contains(&broker)));
-        partitions.extend(here.map(|partition| TopicPartition::new(one.name.as_str(), partition.index)));
-    }
-    Ok(partitions)
+    let selected = topics.iter().filter(|one| topic.is_none_or(|topic| one.name == topic));
+    let partitions = selected.flat_map(Topic::named_partitions);
+    Ok(partitions
+        .filter(|(_, it)| broker.is_none_or(|id| it.replicas.contains(&id)))
+        .map(|it| it.0)
+        .collect())
 }
 
 /// Returns the open transactions whose coordinator does not know that it must end them.
@@ -104,31 +105,4 @@ async fn hanging(client: &Client, mut open: Vec<OpenTransaction>) -> Result<Vec<
     let result = client.retain_hanging(&mut open, listed.iter().map(|(_, listing)| listing).collect()).await;
     result.map_err(|error| refused(&format!("Failed to describe {} transactions", listed.len()), error))?;
     Ok(open)
-}
-
-fn print(transactions: &[OpenTransaction], console: &mut Console) {
-    let headings = [
-        "Topic",
-        "Partition",
-        "ProducerId",
-        "ProducerEpoch",
-        "CoordinatorEpoch",
-        "StartOffset",
-        "LastTimestamp",
-        "Duration(min)",
-    ];
-    let mut rows = vec![headings.map(str::to_owned)];
-    rows.extend(transactions.iter().map(|(at, producer)| {
-        [
-            at.topic.to_string(),
-            at.partition.to_string(),
-            producer.producer_id.0.to_string(),
-            producer.producer_epoch.to_string(),
-            producer.coordinator_epoch.max(-1).to_string(),
-            producer.current_txn_start_offset.to_string(),
-            producer.last_timestamp.to_string(),
-            ((now() - producer.last_timestamp) / MINUTE).to_string(),
-        ]
-    }));
-    table::print_with_tabs(&rows, console);
 }

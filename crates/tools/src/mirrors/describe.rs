@@ -15,7 +15,10 @@ use ottla_types::FirstFew;
 use serde_json::{Value, json};
 
 use super::{MirrorCommand, comparison, meter::ProgressMeter};
-use crate::table::{Table, Width};
+use crate::{
+    group_tools::or_dash,
+    table::{Table, Width},
+};
 
 /// Maximum lag in milliseconds at which a mirrored partition counts as caught up with a busy source.
 const CAUGHT_UP_MS: i64 = 2_000;
@@ -31,9 +34,9 @@ fn is_healthy(mirror: &Status) -> bool {
 impl MirrorCommand<'_> {
     pub(crate) async fn list(&mut self) -> Result<bool> {
         let mut table = Table::new(self.describe_all().await?);
-        table.column("MIRROR", Width::AtLeast(6), |it| it.name.clone());
-        table.column("TOPICS", Width::AtLeast(6), |it| it.topics.len().to_string());
-        table.column("CLUSTER-ID", Width::AtLeast(10), |it| it.cluster_id.clone());
+        table.fitted_column("MIRROR", |it| it.name.clone());
+        table.fitted_column("TOPICS", |it| it.topics.len().to_string());
+        table.fitted_column("CLUSTER-ID", |it| it.cluster_id.clone());
         table.column("BOOTSTRAP-SERVERS", Width::Unpadded, |it| it.servers.clone());
         if !self.is_json {
             table.print(self.console);
@@ -70,25 +73,20 @@ impl MirrorCommand<'_> {
     }
 
     fn print_tables(&mut self, mirror: &Status, only_failed: bool) {
-        let number = |value: Option<i64>| value.map_or("-".to_owned(), |value| value.to_string());
         let mut table = Table::new(rows(mirror, only_failed));
-        table.column("MIRROR", Width::AtLeast(6), |_| mirror.name.clone());
-        table.column("TOPIC", Width::AtLeast(5), |row| row.topic.to_owned());
-        table.column("PARTITION", Width::AtLeast(9), |row| row.index.to_string());
-        table.column("SOURCE-OFFSET", Width::AtLeast(13), |row| {
-            number(row.status.and_then(|it| it.source_offset))
-        });
-        table.column("OFFSET", Width::AtLeast(6), |row| number(row.status.map(|it| it.offset)));
-        table.column("LAG", Width::AtLeast(3), |row| number(row.status.and_then(|it| it.lag)));
-        table.column("LAG-SECONDS", Width::AtLeast(11), |row| {
-            number(row.status.and_then(|it| Some(it.lag_ms? / 1000)))
-        });
+        table.fitted_column("MIRROR", |_| mirror.name.clone());
+        table.fitted_column("TOPIC", |row| row.topic.to_owned());
+        table.fitted_column("PARTITION", |row| row.index.to_string());
+        table.fitted_column("SOURCE-OFFSET", |row| or_dash(row.status.and_then(|it| it.source_offset)));
+        table.fitted_column("OFFSET", |row| or_dash(row.status.map(|it| it.offset)));
+        table.fitted_column("LAG", |row| or_dash(row.status.and_then(|it| it.lag)));
+        table.fitted_column("LAG-SECONDS", |row| or_dash(row.status.and_then(|it| Some(it.lag_ms? / 1000))));
         table.column("STATE", Width::Unpadded, |row| row.state.to_owned());
         table.print(self.console);
         if !only_failed && !mirror.groups.is_empty() {
             let mut table = Table::new(&mirror.groups);
-            table.column("GROUP", Width::AtLeast(5), |it| it.group.escape_debug().to_string());
-            table.column("TOPIC", Width::AtLeast(5), |it| it.topic.clone());
+            table.fitted_column("GROUP", |it| it.group.escape_debug().to_string());
+            table.fitted_column("TOPIC", |it| it.topic.clone());
             table.column("STATE", Width::Unpadded, |it| it.state.name().to_owned());
             table.print_after_blank_line(self.console);
         }
@@ -129,7 +127,7 @@ impl MirrorCommand<'_> {
                 .iter()
                 .map(|it| json!({ "group": it.group, "topic": it.topic, "state": it.state.name() }));
             json!({
-                "name": mirror.name,
+                "mirror": mirror.name,
                 "bootstrap_servers": mirror.servers,
                 "cluster_id": mirror.cluster_id,
                 "partitions": Value::from_iter(rows(mirror, only_failed).iter().map(|row| partition_json(row, &reword))),

@@ -185,7 +185,7 @@ impl MirrorCommand<'_> {
 }
 
 fn leaders(topic: &Topic) -> impl Iterator<Item = (TopicPartition, NodeId)> {
-    topic.partitions.iter().map(|it| (TopicPartition::new(topic.name.as_str(), it.index), it.leader))
+    topic.named_partitions().map(|(at, it)| (at, it.leader))
 }
 
 fn has_diverged(topic: &TopicStatus) -> bool {

@@ -148,9 +148,11 @@ impl MirrorCommand<'_> {
     /// Prints which topics accept writes, and how many this command has `stopped`. Returns true if all do.
     fn print_writable(&mut self, stopped: usize, before: &Status, after: &Status) -> bool {
         let waiting = unwritable(before, after);
-        let [topics, all] = [stopped, before.topics.len()].map(|number| count(number, "topic"));
+        let topics = count(stopped, "topic");
+        let earlier = before.topics.len().saturating_sub(stopped);
         self.print_line(match waiting.count() {
-            0 => format!("Cut over {topics}. Clients can now write to {all} here."),
+            0 if earlier == 0 => format!("Cut over {topics}. Clients can now write here."),
+            0 => format!("Cut over {topics}, in addition to {earlier} earlier. Clients can now write here."),
             _ => format!(
                 "Cut over {topics}, but {waiting} cannot take writes until they have a leader. See \
                 --describe."

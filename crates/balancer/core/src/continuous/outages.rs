@@ -62,9 +62,14 @@ impl Outages {
     }
 }
 
-/// The time at which this balancer has first seen each outage, by kind and broker.
+/// The times at which this balancer has first seen the outages.
 #[derive(Debug, Default)]
-pub(super) struct ObservedOutages(BTreeMap<(OutageKind, NodeId), Millis>);
+pub(super) struct ObservedOutages {
+    /// By kind and broker.
+    first: BTreeMap<(OutageKind, NodeId), Millis>,
+    /// By broker and number of its offline log directories, from 2 on.
+    further_dirs: BTreeMap<(NodeId, usize), Millis>,
+}
 
 impl ObservedOutages {
     /// Adds the brokers and log directories whose outage has exceeded the timeout to `goals`. Returns the
@@ -77,7 +82,7 @@ impl ObservedOutages {
         now: Millis,
         goals: &mut Goals,
     ) -> Option<OutageStarts> {
-        let previously_observed = std::mem::take(&mut self.0);
+        let previously_observed = std::mem::take(&mut self.first);
         let mut starts = OutageStarts::new();
         let brokers = (OutageKind::Broker, down_brokers(cluster), &mut goals.leaving);
         let mut offline = cluster.brokers_with_offline_dirs();
@@ -91,7 +96,7 @@ impl ObservedOutages {
         for (kind, ids, timed_out) in [brokers, dirs] {
             for id in ids {
                 let first_seen = previously_observed.get(&(kind, id)).copied().unwrap_or(now);
-                self.0.insert((kind, id), first_seen);
+                self.first.insert((kind, id), first_seen);
                 // The outage is measured in two ways: `seen_ms` by this balancer's own observation, and
                 // `stored_ms` from the stored start time, which only counts after `OWN_INTERVALS`.
                 let seen_ms = now.since(first_seen);
@@ -108,7 +113,23 @@ impl ObservedOutages {
                 }
             }
         }
+        self.wait_for_further_dirs(cluster, policy, now, goals);
         (starts != outages.stored).then_some(starts)
+    }
+
+    /// Gives each further log directory that fails on a broker its own timeout. A snapshot does not show in
+    /// which offline directory a replica is, so none of that broker's replicas count as lost until then.
+    fn wait_for_further_dirs(&mut self, cluster: &Cluster, policy: &Policy, now: Millis, goals: &mut Goals) {
+        let observed = std::mem::take(&mut self.further_dirs);
+        for broker in &cluster.brokers {
+            for count in 2..=broker.dirs.iter().filter(|dir| dir.offline).count() {
+                let first_seen = observed.get(&(broker.id, count)).copied().unwrap_or(now);
+                self.further_dirs.insert((broker.id, count), first_seen);
+                if now.since(first_seen) < policy.broker_timeout_ms {
+                    goals.failed_dirs.remove(&broker.id);
+                }
+            }
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Properties of a single move.
 
+use std::collections::BTreeSet;
+
 use ottla_types::{NodeId, TopicPartition};
 
 use crate::{Cluster, Goals, Move, Partition, Reason, Topic};
@@ -50,6 +52,12 @@ impl Move {
         let replaces_lost_replica =
             |partition| cluster.brokers_with_lost_replica(goals, partition).any(|id| !self.to.contains(&id));
         self.to.len() < self.from.len() || self.find_partition(cluster).is_some_and(replaces_lost_replica)
+    }
+
+    /// True if the move keeps a dead broker, and its partition is among the `refused` ones. The controller
+    /// rejects each attempt if that broker is cordoned or unregistered, which a snapshot does not show.
+    pub(super) fn is_refused(&self, cluster: &Cluster, refused: &BTreeSet<TopicPartition>) -> bool {
+        self.to.iter().any(|id| !cluster.is_running(*id)) && refused.contains(&self.name())
     }
 
     /// Finds the partition, unless its topic was deleted.

@@ -49,7 +49,7 @@ pub(super) struct RunningMove {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MoveStatus {
     Runs,
-    /// It waits for a lost replica, which no broker can replace.
+    /// It has nothing left to copy, and waits for a lost replica that no broker can replace.
     Stuck,
     /// The snapshot does not show the move, but may be stale.
     NotVisible,
@@ -70,8 +70,8 @@ pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partitio
 
 /// Returns a partition's reassignment if the mover should adopt (take over) it. It adopts the reassignments
 /// of earlier balancers, which it recognizes by their entries in the list of throttled replicas. It also
-/// adopts another tool's reassignment that waits for a lost replica, because that one would never end, and
-/// the mover does not start ordinary moves while another tool is moving a partition.
+/// adopts any reassignment that waits for a lost replica, because that one would never end, and the mover
+/// does not start ordinary moves while another tool is moving a partition.
 pub(super) fn adoptable_move(
     cluster: &Cluster,
     goals: &Goals,
@@ -252,7 +252,10 @@ impl RunningMove {
             return MoveStatus::Ended(PlanEnd::Stopped);
         } else if is_stuck {
             let Some(to) = other_target(cluster, goals, topic, partition) else {
-                return if partition.is_reassigning() { MoveStatus::Stuck } else { MoveStatus::Runs };
+                let mut new = partition.replicas.iter().filter(|it| is_added(&it.broker));
+                let has_copied = new.all(|it| it.in_sync || cluster.is_lost(goals, partition, it));
+                let is_stuck = partition.is_reassigning() && has_copied;
+                return if is_stuck { MoveStatus::Stuck } else { MoveStatus::Runs };
             };
             actions.reassignments.push((self.planned.name(), Some(to.clone())));
             self.planned.to = to;

@@ -112,8 +112,8 @@ fn loads(model: &Model<'_>) -> Vec<Load> {
     for (slot, placement) in model.slots.iter().enumerate() {
         let (_, partition) = model.partition_of(slot).source;
         let load = &mut loads[placement.node];
-        let bytes =
-            if partition.adding.contains(&load.broker) { partition.bytes } else { model.stored_bytes(slot) };
+        let is_estimated = partition.adding.contains(&load.broker) || !model.nodes[placement.node].running;
+        let bytes = if is_estimated { partition.bytes } else { model.stored_bytes(slot) };
         load.add(bytes, partition.traffic);
     }
     loads

@@ -11,7 +11,7 @@ use ottla_balancer_core::{
     Actions, Cluster, ConfigChange, ContinuousBalancer, FactorChange, Goals, Move, MoveLimits, Mover,
     OutageKind, Outages, Policy, Reason, Resource, ThrottleRates, ThrottledReplicas, plan,
 };
-use ottla_types::{Millis, NodeId, TopicPartition};
+use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition};
 use test_each_file::test_each_path;
 
 use crate::{
@@ -134,6 +134,10 @@ impl Script {
                 cluster.brokers[id.parse::<usize>()?].dirs[0].free_bytes =
                     DISK_BYTES - mib.parse::<u64>()? * MIB;
             }
+            // delete_delay <broker> <seconds>
+            ("delete_delay", [id, seconds]) => {
+                cluster.brokers[id.parse::<usize>()?].delete_delay_ms = seconds.parse::<i64>()? * 1000;
+            }
             ("cordon", [id]) => {
                 cluster.brokers[id.parse::<usize>()?].dirs.iter_mut().for_each(|dir| dir.cordoned = true);
             }
@@ -225,11 +229,13 @@ impl Script {
         Ok(())
     }
 
-    /// Runs `step|tick [stale] [lost|unanswered] [after=<seconds>]`. A tick is a step of the continuous
-    /// balancer. A stale step reuses the last snapshot. Both lost and unanswered requests are reported as
-    /// failed, but unanswered ones take effect.
+    /// Runs `step|tick [stale] [lost|refused|unanswered] [after=<seconds>]`. A tick is a step of the
+    /// continuous balancer. A stale step reuses the last snapshot. Lost, refused and unanswered requests are
+    /// all reported as failed, but unanswered ones take effect.
     fn step(&mut self, is_tick: bool, words: &[&str], number: Number<'_>) -> Outcome<Vec<String>> {
-        if let Some(word) = words.iter().find(|word| !["stale", "lost", "unanswered"].contains(word)) {
+        if let Some(word) =
+            words.iter().find(|word| !["stale", "lost", "refused", "unanswered"].contains(word))
+        {
             return Err(format!("unknown word: {word}").into());
         }
         self.now = self.now.plus(number("after", 1)? as i64 * 1000);
@@ -246,11 +252,14 @@ impl Script {
                 self.mover.step(&self.snapshot, &self.goals, self.policy.limits, self.now);
             (actions, vec![text::progress(&progress)])
         };
-        if !words.contains(&"lost") {
+        let is_refused = words.contains(&"refused");
+        if !words.contains(&"lost") && !is_refused {
             self.controller.apply(&actions);
         }
         if words.iter().any(|word| *word != "stale") {
-            if is_tick { self.continuous.on_request_failed() } else { self.mover.on_request_failed() }
+            let code =
+                if is_refused { ErrorCode::INVALID_REPLICA_ASSIGNMENT } else { ErrorCode::REQUEST_TIMED_OUT };
+            if is_tick { self.continuous.on_request_failed(code) } else { self.mover.on_request_failed(code) }
         }
         Ok([text::actions(&actions), state].concat())
     }

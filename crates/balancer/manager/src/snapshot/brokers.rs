@@ -1,7 +1,7 @@
 //! Queries each broker for its log directories and its replication throttle rates.
 
 use ottla_balancer_core::{Broker, Dir, ThrottleRates, Topic};
-use ottla_client::{CallError as _, Client, Config, ConfigScope, Destination, Error, Node, Resource};
+use ottla_client::{Client, Config, ConfigScope, Destination, Error, Node, Resource};
 use ottla_codec::messages::{ApiVersionsRequest, describe_log_dirs_response::DescribeLogDirsResult};
 use ottla_types::{NodeId, SharedSort as _};
 
@@ -10,6 +10,7 @@ use crate::CALL_TIMEOUT;
 /// Kafka's numbers of the sources `DYNAMIC_BROKER_CONFIG` and `DYNAMIC_DEFAULT_BROKER_CONFIG`.
 const OF_BROKER: i8 = 2;
 const OF_ALL_BROKERS: i8 = 3;
+const DELETE_DELAY: &str = "log.segment.delete.delay.ms";
 
 /// Returns a broker, and the logs in each of its directories.
 pub(super) async fn query_broker(
@@ -21,16 +22,19 @@ pub(super) async fn query_broker(
         return Ok((down, Vec::new()));
     }
     match describe(client, node.id).await {
-        Ok((rates, logs)) => {
-            Ok((Broker { running: true, dirs: logs.iter().map(dir).collect(), rates, ..down }, logs))
+        Ok((config, logs)) => {
+            let dirs = logs.iter().map(dir).collect();
+            let rates = ThrottleRates(ThrottleRates::KEYS.map(|key| rate(&config, key)));
+            let delete_delay_ms = config.value(DELETE_DELAY).and_then(|text| text.parse().ok()).unwrap_or(0);
+            Ok((Broker { running: true, dirs, rates, delete_delay_ms, ..down }, logs))
         }
         Err(error) if error.is_retriable() => Ok((down, Vec::new())),
         Err(error) => Err(error),
     }
 }
 
-/// Returns a broker's throttle rates, and its log directories with all their replicas, sorted by path.
-async fn describe(client: &Client, id: NodeId) -> Result<(ThrottleRates, Vec<DescribeLogDirsResult>), Error> {
+/// Returns a broker's configs, and its log directories with all their replicas, sorted by path.
+async fn describe(client: &Client, id: NodeId) -> Result<(Config, Vec<DescribeLogDirsResult>), Error> {
     // Probe the broker with a single attempt first, because the other calls would keep retrying a dead
     // broker.
     let probe = |version| match version {
@@ -43,10 +47,10 @@ async fn describe(client: &Client, id: NodeId) -> Result<(ThrottleRates, Vec<Des
     let mut logs = client.log_dirs(id, None).await?;
     logs.shared_sort_by(|a, b| a.log_dir.cmp(&b.log_dir));
     let broker = [Resource::new(ConfigScope::Broker, id.to_string())];
+    let keys = [&ThrottleRates::KEYS[..], &[DELETE_DELAY]].concat();
     // `false`: without synonyms.
-    let config = client.describe_configs(&broker, Some(&ThrottleRates::KEYS), false).await?.pop();
-    let config = config.transpose()?.unwrap_or_default();
-    Ok((ThrottleRates(ThrottleRates::KEYS.map(|key| rate(&config, key))), logs))
+    let config = client.describe_configs(&broker, Some(&keys), false).await?.pop();
+    Ok((config.transpose()?.unwrap_or_default(), logs))
 }
 
 /// Returns a rate that is set dynamically.

@@ -1,11 +1,9 @@
 //! Validates the settings of consumer, Streams and share groups.
 
 use crate::{
-    groups::{
-        CONSUMER_ASSIGNORS, PROTOCOLS, SHARE_ASSIGNORS, STREAMS_ASSIGNORS, assignor, limit_key, serves,
-    },
+    groups::{PROTOCOLS, limit_key, serves},
     key::{Key, Scope},
-    rule::{RuleViolation, custom_class_violation},
+    rule::RuleViolation,
     settings::Layers,
     table,
     value::has_duplicates,
@@ -42,9 +40,6 @@ pub(super) fn check(layers: &Layers, violations: &mut Vec<RuleViolation>) {
         let problem = format!("{} must not contain duplicate tag keys.", tags.name);
         violations.push(RuleViolation::new(tags.name, problem, "name each tag once"));
     }
-    assignors(layers, CONSUMER_ASSIGNORS, violations);
-    assignors(layers, STREAMS_ASSIGNORS, violations);
-    assignors(layers, SHARE_ASSIGNORS, violations);
     deliveries(layers, violations);
 }
 
@@ -89,28 +84,5 @@ fn limits(layers: &Layers, kind: &str, name: &str) -> Option<RuleViolation> {
         (Some(min), _) if is_less(value, min) => Some(broken(value, "greater", min)),
         (_, Some(max)) if is_less(max, value) => Some(broken(value, "less", max)),
         _ => None,
-    }
-}
-
-/// Refuses custom assignors. Silently ignoring one would assign partitions in a way that violates its rules.
-fn assignors(layers: &Layers, key: &'static str, violations: &mut Vec<RuleViolation>) {
-    let mut names = Vec::new();
-    for text in layers.list(key) {
-        match assignor(key, &text) {
-            Some(name) if names.contains(&name) => {
-                let problem =
-                    format!("Assignor name '{name}' is already registered by another configured assignor");
-                violations.push(RuleViolation::new(key, problem, "name each assignor once"));
-            }
-            Some(name) => names.push(name),
-            None => {
-                let own = table::find(Scope::Broker, key).and_then(Key::default_text).unwrap_or_default();
-                violations.push(custom_class_violation(
-                    key,
-                    &text,
-                    format!("name only Kafka's own assignors: {own}"),
-                ));
-            }
-        }
     }
 }

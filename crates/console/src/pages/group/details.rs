@@ -21,13 +21,8 @@ pub(crate) struct GroupDetails {
 }
 
 impl GroupDetails {
-    pub(crate) async fn gather(client: &Client, id: &str) -> Result<Self> {
-        // No additional report sections are needed.
-        Self::gather_with(client, id, 0).await
-    }
-
-    /// Like [`gather`](Self::gather), but also requests the report sections in `sections`.
-    pub(super) async fn gather_with(client: &Client, id: &str, sections: i32) -> Result<Self> {
+    /// Collects a group. `sections` selects further sections of the reports.
+    pub(crate) async fn gather(client: &Client, id: &str, sections: i32) -> Result<Self> {
         let (nodes, snapshot) =
             ottla_gatherer::gather(client, ottla_gatherer::GROUPS | sections, Some(id)).await?;
         let groups = GroupIndex::of(&snapshot);
@@ -57,14 +52,5 @@ impl GroupDetails {
 
     pub(crate) fn is_share_group(&self) -> bool {
         self.listed.is_share_group()
-    }
-
-    /// Returns the name of the tool for this type of group.
-    pub(crate) fn tool(&self) -> &'static str {
-        match self.listed.kind.as_str() {
-            "share" => "kafka-share-groups",
-            "streams" => "kafka-streams-groups",
-            _ => "kafka-consumer-groups",
-        }
     }
 }

@@ -12,6 +12,7 @@
 
 use maud::{Markup, html};
 use ottla_report::SharePartitionReport;
+use ottla_types::TopicPartition;
 
 use super::GroupDetails;
 use crate::{
@@ -53,27 +54,18 @@ async fn blocking_key(
     details: &GroupDetails,
     share_partitions: &[&SharePartitionReport],
 ) -> Option<Markup> {
-    let blocked = share_partitions
-        .iter()
-        .filter_map(|share_partition| Some((share_partition, share_partition.blocking_key?)));
-    let (share_partition, blocking_record) =
-        blocked.max_by_key(|(_, blocking_record)| (blocking_record.has_failed, blocking_record.waiting))?;
-    let position = details.positions.iter().find(|it| {
-        *it.partition.topic == share_partition.topic && it.partition.partition == share_partition.partition
-    })?;
+    let blocked = share_partitions.iter().filter_map(|it| Some((it, it.blocking_key?)));
+    let (SharePartitionReport { topic, partition, .. }, record) =
+        blocked.max_by_key(|(_, it)| (it.has_failed, it.waiting))?;
+    let at = TopicPartition::new(topic.as_str(), *partition);
+    let leader = details.positions.iter().find(|it| it.partition == at)?.leader;
     // The report has only the offset of the blocking record, so the record is fetched to get its key.
-    let source = PartitionSource {
-        request,
-        topic: &share_partition.topic,
-        partition: share_partition.partition,
-        leader: position.leader,
-        decoder: None,
-    };
-    let [key, _] = source.previews(blocking_record.offset).await.ok()?;
+    let source = PartitionSource { request, topic, partition: *partition, leader, decoder: None };
+    let [key, _] = source.previews(record.offset).await.ok()?;
     Some(html! {
         p {
-            "The key " (key) " holds back " (count(blocking_record.waiting, "record")) " behind "
-            a href=(html::record_url(&share_partition.topic, share_partition.partition, blocking_record.offset)) { "offset " (blocking_record.offset) " of " (position.partition) } "."
+            "The key " (key) " holds back " (count(record.waiting, "record")) " behind "
+            a href=(html::record_url(topic, *partition, record.offset)) { "offset " (record.offset) " of " (at) } "."
         }
     })
 }

@@ -127,7 +127,7 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
     let body = html! {
         h1 { "Try a schema" }
         div.narrow {
-            (outcome.unwrap_or_else(|error| html::alert(Tone::Bad, &html! { (error.text) })))
+            (outcome.unwrap_or_else(|error| html::alert(Tone::Bad, &error.text)))
             @if request.is_post { h2 { "Try again" } }
             form.card method="post" action="/schemas/try" {
                 input type="hidden" name="token" value=(request.token);
@@ -157,7 +157,7 @@ async fn check_compatibility(request: &Request, registry: &Registry<'_>, form: &
         (true, Some(_)) => (Tone::Good, "The schema is compatible."),
     };
     Ok(html! {
-        (html::alert(tone, &html! {
+        (html::alert(tone, html! {
             strong { (sentence) }
             @if !messages.is_empty() { ul {
                 @for message in messages.iter().take(MAX_MESSAGES) { li { (format!("{message:.MAX_MESSAGE$}")) } }

@@ -31,8 +31,9 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
             p { "Producers with " code { "auto.register.schemas=false" } " then no longer find their schemas." }
             (html::check_box(request, "Delete permanently, which cannot be undone", "permanent"))
         },
-        preview: html::harm(
-            &html! { strong { "This deletes " (versions) "." } " " (effect_of_deletion(is_permanent)) },
+        preview: html::alert(
+            html::Tone::Warn,
+            html! { strong { "This deletes " (versions) "." } " " (effect_of_deletion(is_permanent)) },
         ),
         command: command(&registry, words, name),
         confirm: Some(name.clone()),

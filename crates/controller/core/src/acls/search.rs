@@ -4,16 +4,11 @@
 //! exact resource name, principal and host that they require, and each ACL is compared only with the groups
 //! that fit it. A budget of steps limits the work that remains.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_codec::{
-    messages::delete_acls_response::DeleteAclsMatchingAcl, persisted::metadata::AccessControlEntryRecord,
-};
+use ottla_codec::messages::delete_acls_response::DeleteAclsMatchingAcl;
 use ottla_metadata::AclFilter;
-use ottla_types::{ApiError, ErrorCode};
-use uuid::Uuid;
 
 use super::{MAX_RECORDS, filter_problem, to_matching_acl, too_many};
+use crate::prelude::*;
 
 /// Base budget of a search, to which [`STEPS_PER_ACL`] adds. A request that exceeds the budget is refused.
 ///

@@ -1,15 +1,10 @@
 //! The reason and the requester of a decision.
 
 use core::net::IpAddr;
-use std::sync::Arc;
-
-use ottla_codec::messages::BrokerHeartbeatRequest;
-use ottla_metadata::Image;
 use ottla_security_core::{Principal, relay::RelaySender};
-use ottla_types::NodeId;
 
 use super::{Escaped, Event};
-use crate::{Command, State};
+use crate::{Command, prelude::*};
 
 /// The client that sent a request. For a forwarded request this is the client, not the forwarding broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,15 +1,11 @@
 //! Describes new partitions, elections, ISR changes, reassignments and moves between log directories.
 
-use std::collections::BTreeMap;
-
-use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Image, MetadataEntry, Partition};
-use ottla_types::{NodeId, TopicId, show_id};
-use uuid::Uuid;
+use ottla_types::show_id;
 
 use super::{AuditCause, ChangesByEvent, Event, QuotedIfNeeded};
 use crate::{
     directories::is_reserved,
+    prelude::*,
     reassign::{is_moving, without},
 };
 

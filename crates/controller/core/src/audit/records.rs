@@ -1,18 +1,14 @@
 //! Describes the records that each make up a complete change: nodes, configs, ACLs, users, tokens and quotas.
 
-use ottla_codec::persisted::metadata::{
-    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
-    DelegationTokenRecord, MetadataRecord,
-};
 use ottla_config::{Scope, state, table};
-use ottla_metadata::{Image, ResourceType};
 use ottla_security_core::{
     acl::{Operation, ResourceKind},
     sasl::scram::Hash,
 };
-use ottla_types::{TopicId, show_id};
+use ottla_types::show_id;
 
 use super::{ChangesByEvent, Event, QuotedIfNeeded};
+use crate::prelude::*;
 
 /// Kafka's code for the permission type ALLOW.
 const ALLOW: i8 = 3;

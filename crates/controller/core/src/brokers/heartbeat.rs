@@ -14,11 +14,7 @@
 //! which are passed on to other modules: the state of their logs in leaderless partitions (`recovery`), and
 //! the brokers that they cannot reach (`reachability`).
 
-use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_metadata::BrokerRegistration;
-use ottla_types::NodeId;
-
-use crate::{DecisionBuilder, partitions::AffectedPartitions, releases::levels};
+use crate::{partitions::AffectedPartitions, prelude::*};
 
 /// State change that a heartbeat causes. Kafka's rules are in
 /// `BrokerHeartbeatManager.calculateNextBrokerState`.

@@ -10,17 +10,9 @@
 //! 3. It removes the previous process from all ISRs and leaderships.
 //! 4. It records the registration as fenced. The offset of that record becomes the broker epoch.
 
-use ottla_codec::{
-    messages::{BrokerRegistrationRequest, BrokerRegistrationResponse},
-    persisted::metadata::{
-        RegisterBrokerRecord,
-        register_broker_record::{BrokerEndpoint, BrokerFeature},
-    },
-};
-use ottla_metadata::{BrokerRegistration, Image, Partition, feature};
-use ottla_types::{ApiError, ErrorCode};
+use ottla_codec::persisted::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
 
-use crate::{DecisionBuilder, directories::is_reserved, partitions::AffectedPartitions, releases::levels};
+use crate::{directories::is_reserved, partitions::AffectedPartitions, prelude::*};
 
 /// Checks that a broker supports every finalized feature level.
 ///
@@ -70,15 +62,11 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &BrokerRegistrationRequest,
     ) -> BrokerRegistrationResponse {
-        let mut response = BrokerRegistrationResponse::default();
+        let response = BrokerRegistrationResponse::default();
         match self.try_register(request) {
-            Ok(epoch) => response.broker_epoch = epoch,
-            Err(code) => {
-                response.error_code = code.0;
-                response.broker_epoch = -1;
-            }
+            Ok(epoch) => response.with_broker_epoch(epoch),
+            Err(code) => response.with_error_code(code.0).with_broker_epoch(-1),
         }
-        response
     }
 
     /// Checks and records a registration. Returns the broker epoch.
@@ -149,9 +137,7 @@ impl DecisionBuilder<'_, '_> {
         if self.state.metadata_version() < levels::DIRECTORIES {
             return Ok(());
         }
-        let mut sorted = dirs.clone();
-        sorted.sort_unstable();
-        let has_duplicates = sorted.windows(2).any(|pair| pair[0] == pair[1]);
+        let has_duplicates = !crate::duplicates(dirs).is_empty();
         let others = self.image().brokers.values().filter(|broker| broker.id != request.broker_id.0);
         let has_foreign_dir = others.flat_map(|broker| &broker.log_dirs).any(|dir| dirs.contains(dir));
         if dirs.is_empty() || dirs.iter().any(|dir| is_reserved(*dir)) || has_duplicates || has_foreign_dir {
@@ -177,11 +163,8 @@ impl DecisionBuilder<'_, '_> {
                 || partition.leader == id
                 || (partition.elr.contains(&id) && unclean(partition))
         };
-        self.change_partitions(&AffectedPartitions {
-            removed_broker: Some(id),
-            unclean: &unclean,
-            ..AffectedPartitions::matching(&is_affected)
-        });
+        let affected = AffectedPartitions::removing(id, &is_affected);
+        self.change_partitions(&AffectedPartitions { unclean: &unclean, ..affected });
     }
 
     /// Returns the registration record. The broker epoch is the offset of the first registration of this

@@ -5,12 +5,7 @@
 //! would lock the successor out and lead the partitions that have no other replica, so the controller refuses
 //! a registration with these directories.
 
-use std::sync::Arc;
-
-use ottla_codec::persisted::metadata::{MetadataRecord, NoOpRecord};
-use ottla_metadata::{Image, MetadataEntry};
-use ottla_types::NodeId;
-use uuid::Uuid;
+use crate::prelude::*;
 
 /// Maximum number of directories to remember. Beyond it, the oldest ones are dropped.
 const MAX_DIRS: usize = 4096;

@@ -1,13 +1,11 @@
 //! Soft state: what the active controller keeps only in memory, such as broker sessions, timers and the usage
 //! of client quotas. It is not replicated, so a new controller starts without it.
 
-use std::collections::BTreeMap;
-
 use ottla_security_core::quotas::MutationQuotas;
 use ottla_state_machine::{AuditLine, TimerQueue};
-use ottla_types::{Millis, NodeId, Offset};
+use ottla_types::Offset;
 
-use crate::{Command, State, reachability::Reachability, recovery::Recovery};
+use crate::{Command, prelude::*, reachability::Reachability, recovery::Recovery};
 
 /// State of one broker's session.
 #[derive(Clone, Copy, Debug)]

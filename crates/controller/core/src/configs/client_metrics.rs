@@ -3,10 +3,8 @@
 use std::ops::RangeInclusive;
 
 use ottla_config::{ClientCondition, Scope, Value, table};
-use ottla_metadata::ConfigValues;
-use ottla_types::{ApiError, ErrorCode};
 
-use super::{invalid_config, invalid_request};
+use crate::prelude::*;
 
 /// Valid values of `interval.ms`.
 const INTERVAL_MS: RangeInclusive<i64> = 100..=3_600_000;

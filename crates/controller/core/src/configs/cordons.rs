@@ -1,12 +1,7 @@
 //! Rules for changes of `cordoned.log.dirs` (KIP-1066).
 
-use std::collections::HashSet;
-
-use ottla_metadata::{ConfigResource, Image, ResourceType};
-use ottla_types::ApiError;
-
-use super::{ConfigChange, invalid_config};
-use crate::{State, directories::CORDONED_DIRS, releases::levels};
+use super::ConfigChange;
+use crate::{directories::CORDONED_DIRS, prelude::*};
 
 /// Refuses the setting at a `metadata.version` at which replica placement would ignore it. A stored value can
 /// always be deleted.

@@ -11,22 +11,14 @@
 //! in which each config has a private tagged field with the expected value. Kafka's controllers ignore the
 //! field, so they write without comparing.
 
-use ottla_codec::{
-    messages::{
-        IncrementalAlterConfigsRequest,
-        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
-    },
-    text::wire,
-};
+use ottla_codec::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_config::{
     restored, schema_ids,
     state::{LOCAL, StateWrite, keys_with},
 };
-use ottla_metadata::{ConfigResource, MetadataEntry, ResourceType};
-use ottla_types::{ApiError, ErrorCode};
 
-use super::{DELETE, MAX_VALUE_LENGTH, SET, invalid_request, record};
-use crate::State;
+use super::{DELETE, MAX_VALUE_LENGTH, SET, config_record};
+use crate::prelude::*;
 
 /// Tag of the field with the expected value. The field is empty if the key must not exist.
 const EXPECTED_TAG: i32 = 10_000;
@@ -111,5 +103,5 @@ pub(crate) fn entry(
     if key.len().max(value.map_or(0, str::len)) > MAX_VALUE_LENGTH {
         return Err(invalid_request(format!("A value needs more than {MAX_VALUE_LENGTH} bytes as JSON.")));
     }
-    Ok(state.entry(record(resource, &wire(key), value)))
+    Ok(state.entry(config_record(resource, key, value)))
 }

@@ -4,12 +4,10 @@
 //! records.
 
 use ottla_config::mirror::TopicMirror;
-use ottla_metadata::ConfigResource;
 use ottla_mirror_state::{first_mirrored_config, stored::Mirror};
-use ottla_types::ApiError;
 
-use super::{ConfigChange, invalid_config};
-use crate::State;
+use super::ConfigChange;
+use crate::prelude::*;
 
 /// Refuses a client's change of a config that the mirror copies from the source topic.
 pub(super) fn check(

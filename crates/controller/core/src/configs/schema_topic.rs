@@ -1,11 +1,9 @@
 //! Keeps the topic of the schema registry compacted (ADR 0075).
 
 use ottla_config::{SchemaRegistryConfig, schema_ids};
-use ottla_metadata::ConfigResource;
-use ottla_types::ApiError;
 
-use super::{ConfigChange, invalid_config};
-use crate::State;
+use super::ConfigChange;
+use crate::prelude::*;
 
 /// Refuses a cleanup policy that would let retention delete or offload the schemas, once the registry has
 /// stored schema id state in the cluster's metadata.

@@ -21,37 +21,28 @@
 //! locally produced batches, and a failback can find where the two clusters' logs diverge by comparing
 //! epochs. The first epoch for local writes is stored as `own_epoch`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use ottla_codec::{
-    messages::{
-        CreateTopicsRequest,
-        create_partitions_request::CreatePartitionsTopic,
-        create_topics_request::{CreatableTopic, CreatableTopicConfig},
-    },
-    persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
-    text::wire,
+use ottla_codec::messages::{
+    create_partitions_request::CreatePartitionsTopic,
+    create_topics_request::{CreatableTopic, CreatableTopicConfig},
 };
 use ottla_config::{
     mirror::{CUTOVER, REPLACES, TOPIC, TopicMirror},
     state::{self, StateWrite},
 };
-use ottla_metadata::{
-    ConfigResource, ConfigValues, MetadataEntry, Partition, ResourceType, Topic, partition_record,
-};
+use ottla_metadata::partition_record;
 use ottla_mirror_state::{
     EPOCH_GAP, MAX_SOURCE_EPOCH, MirrorTopicSpec, Settings, Values,
     stored::{self, COMPLETE, MirroredTopic},
 };
-use ottla_types::{ApiError, LeaderEpoch, MirrorState, TopicId, is_protected_topic};
+use ottla_types::{LeaderEpoch, MirrorState, is_protected_topic};
 
-use super::{MirrorResult, outcome, refusal};
-use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, reassign::without, truncate_name};
+use super::{MirrorResult, outcome};
+use crate::{MAX_PARTITIONS_PER_REQUEST, configs, prelude::*, reassign::without, truncate_name};
 
 /// Returns a leader epoch far above the given leader epoch of the source cluster.
 fn epoch_above_source(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
     let is_valid = (0..=MAX_SOURCE_EPOCH).contains(&source_epoch);
-    let error = || refusal(format!("the source's leader epoch {source_epoch} is out of range"));
+    let error = || invalid_request(format!("the source's leader epoch {source_epoch} is out of range"));
     is_valid.then(|| source_epoch + EPOCH_GAP).ok_or_else(error)
 }
 
@@ -60,7 +51,7 @@ fn highest_epoch(topic: &Topic) -> LeaderEpoch {
 }
 
 fn not_copied(mirror: &str, topic: &str) -> ApiError {
-    refusal(format!("the mirror {mirror} does not copy {}", truncate_name(topic)))
+    invalid_request(format!("the mirror {mirror} does not copy {}", truncate_name(topic)))
 }
 
 impl DecisionBuilder<'_, '_> {
@@ -68,8 +59,7 @@ impl DecisionBuilder<'_, '_> {
     /// epoch far above the source's.
     pub(super) fn sync_mirror_topic(&mut self, mirror: &str, spec: &MirrorTopicSpec) -> MirrorResult {
         let epoch = epoch_above_source(spec.source_epoch)?;
-        let id: TopicId =
-            spec.source_id.parse().map_err(|_| refusal("the topic id is malformed".to_owned()))?;
+        let id: TopicId = spec.source_id.parse().map_err(|_| invalid_request("the topic id is malformed"))?;
         let existing = MirroredTopic::find(self.image(), mirror, &spec.name);
         match (&existing, spec.replicas) {
             (None, Some(replicas)) if !is_protected_topic(&spec.name) => {
@@ -154,17 +144,19 @@ impl DecisionBuilder<'_, '_> {
         names: &[String],
     ) -> MirrorResult {
         self.check_all_support_mirrors()?;
-        let settings = Settings::parse(values).map_err(refusal)?;
+        let settings = Settings::parse(values).map_err(invalid_request)?;
         for name in BTreeSet::from_iter(names) {
             let is_allowed =
                 |topic: &Topic| !is_protected_topic(&topic.name) && settings.selects_topic(&topic.name);
             let topic = self.image().topic(name).filter(|topic| is_allowed(topic)).cloned();
-            let topic =
-                topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", truncate_name(name))))?;
+            let topic = topic
+                .ok_or_else(|| invalid_request(format!("{} cannot be mirrored", truncate_name(name))))?;
             let configs = self.image().topic_config(name).clone();
             match TopicMirror::of(&configs).filter(|owner| owner.state.follows_source()) {
                 Some(owner) if owner.name == mirror => continue,
-                Some(owner) => return Err(refusal(format!("the mirror {} copies {name}", owner.name))),
+                Some(owner) => {
+                    return Err(invalid_request(format!("the mirror {} copies {name}", owner.name)));
+                }
                 None => {}
             }
             // Leaders change their role only with their epoch. The first update from the source raises it
@@ -209,7 +201,7 @@ impl DecisionBuilder<'_, '_> {
         if names.is_empty() {
             return Ok(());
         }
-        let settings = Settings::parse(values).map_err(refusal)?;
+        let settings = Settings::parse(values).map_err(invalid_request)?;
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| settings.selects_topic(name)) {
             self.set_state(mirror, name, MirrorState::Mirroring)?;
         }
@@ -224,7 +216,7 @@ impl DecisionBuilder<'_, '_> {
         before: &Values,
         after: &Values,
     ) -> MirrorResult {
-        let after = Settings::parse(after).map_err(refusal)?;
+        let after = Settings::parse(after).map_err(invalid_request)?;
         let before = Settings::parse(before).ok();
         for MirroredTopic { topic, state, .. } in MirroredTopic::all(self.image(), mirror) {
             let is_selected = after.selects_topic(&topic.name);
@@ -270,7 +262,9 @@ impl DecisionBuilder<'_, '_> {
             if topic.id.to_string() == id && state == MirrorState::Mirroring {
                 self.replace_mirror_topic(mirror, &topic)?;
             } else if REPLACES.get(self.image().topic_config(&name))? != Some(id) {
-                return Err(refusal(format!("{name} was paused or replaced meanwhile. See --describe")));
+                return Err(invalid_request(format!(
+                    "{name} was paused or replaced meanwhile. See --describe"
+                )));
             }
         }
         Ok(())
@@ -286,20 +280,14 @@ impl DecisionBuilder<'_, '_> {
         self.add(RemoveTopicRecord { topic_id: old.id.0, ..Default::default() });
         self.add(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() });
         for (key, value) in configs.iter().filter(|(key, _)| !state::is_key(key)) {
-            self.add(ConfigRecord {
-                resource_type: ResourceType::TOPIC.0,
-                resource_name: wire(name),
-                name: wire(key),
-                value: Some(wire(value)),
-                ..Default::default()
-            });
+            self.add(configs::config_record(&ConfigResource::topic(name.clone()), key, Some(value)));
         }
         // Clients that know the topic by its name ignore metadata with a lower leader epoch.
         let leader_epoch = highest_epoch(old).saturating_add(1);
         for (index, partition) in old.iter() {
             let replicas = without(&partition.replicas, &partition.removing_replicas);
             let is_down =
-                |_| refusal(format!("all replicas of {name}-{index} are offline. Start one of them"));
+                |_| invalid_request(format!("all replicas of {name}-{index} are offline. Start one of them"));
             let record = self.new_partition(id, index, replicas).map_err(is_down)?;
             self.add(PartitionRecord { leader_epoch, ..record });
         }

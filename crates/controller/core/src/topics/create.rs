@@ -5,26 +5,19 @@
 //! Ottla-specific tagged field ([`Undelete`]) then supplies the topic's old id, and an initial leader epoch
 //! above those that the topic had used.
 
-use std::{
-    collections::{BTreeMap, HashMap, HashSet, hash_map::Entry},
-    sync::Arc,
-};
+use std::collections::{HashMap, hash_map::Entry};
 
 use ottla_codec::{
     Undelete,
     messages::{
-        CreateTopicsRequest, CreateTopicsResponse,
         create_topics_request::CreatableTopic,
         create_topics_response::{CreatableTopicConfigs, CreatableTopicResult},
     },
-    persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord},
-    text::wire,
 };
 use ottla_config::{
     ConfigSource, Layers, Overrides, describe_topic, of_broker_key, of_topic_key, validate_topic_overrides,
 };
-use ottla_metadata::{ConfigValues, MetadataEntry, ResourceType};
-use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
+use ottla_types::METADATA_TOPIC;
 
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name,
@@ -32,7 +25,7 @@ use super::{
     protected::check_initial_configs,
     without_duplicates,
 };
-use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
+use crate::{PlacementSpec, bootstrap::MIN_ISR, configs::config_record, prelude::*};
 
 /// Highest initial epoch with which a deleted topic can be restored. A higher one would leave too few epochs
 /// for elections.
@@ -109,16 +102,11 @@ impl DecisionBuilder<'_, '_> {
             self.manual_assignment(topic)?
         };
         let (id, epoch) = self.topic_id_and_epoch(topic)?;
-        let mut records =
-            vec![self.state.entry(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
+        let topic_record = TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() };
+        let mut records = vec![self.state.entry(topic_record)];
+        let resource = ConfigResource::topic(name);
         for (key, value) in &configs {
-            records.push(self.state.entry(ConfigRecord {
-                resource_type: ResourceType::TOPIC.0,
-                resource_name: wire(name),
-                name: wire(key),
-                value: Some(wire(value)),
-                ..Default::default()
-            }));
+            records.push(self.state.entry(config_record(&resource, key, Some(value))));
         }
         let overrides: ConfigValues = configs.into_iter().collect();
         if overrides.contains_key(MIN_ISR) && self.state.elr_enabled() {
@@ -154,7 +142,7 @@ impl DecisionBuilder<'_, '_> {
     ) -> Result<(), ApiError> {
         if name == METADATA_TOPIC {
             let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+            return Err(invalid_request(message));
         }
         let invalid = |message: String| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
         check_topic_name(name).map_err(invalid)?;
@@ -175,7 +163,7 @@ impl DecisionBuilder<'_, '_> {
             return Ok((self.new_topic_id(), 0));
         };
         let id = TopicId(topic_id);
-        let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        let refuse = |message: String| Err(invalid_request(message));
         let is_planned =
             |entry: &MetadataEntry| matches!(entry, MetadataEntry::Record(MetadataRecord::Topic(_), _));
         if self.records.iter().any(is_planned) {
@@ -238,7 +226,7 @@ impl DecisionBuilder<'_, '_> {
         let invalid = |what: &str| {
             let message =
                 format!("A manual partition assignment was specified, but {what} was not set to -1.");
-            Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+            Err(invalid_request(message))
         };
         if topic.replication_factor != -1 {
             return invalid("replication factor");
@@ -246,7 +234,7 @@ impl DecisionBuilder<'_, '_> {
         if topic.num_partitions != -1 {
             return invalid("numPartitions");
         }
-        let refuse = |message: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
+        let refuse = |message: String| invalid_assignment(message);
         let mut by_index: BTreeMap<i32, Vec<NodeId>> = BTreeMap::new();
         let mut factor = None;
         for assignment in &topic.assignments {
@@ -279,7 +267,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
         .collect();
     if !nulls.is_empty() {
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
-        return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+        return Err(invalid_config(message));
     }
     let mut positions: HashMap<&str, usize> = HashMap::with_capacity(topic.configs.len());
     for config in &topic.configs {
@@ -293,8 +281,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
         }
     }
     let overrides: Overrides = configs.iter().cloned().collect();
-    validate_topic_overrides(&overrides, layers)
-        .map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
+    validate_topic_overrides(&overrides, layers).map_err(invalid_config)?;
     check_initial_configs(&topic.name, &overrides)?;
     Ok(configs)
 }
@@ -362,8 +349,7 @@ fn has_too_many_partitions(topics: &[&CreatableTopic], layers: &Layers) -> bool 
 
 fn refused(name: &str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult::default()
-        .with_error_message(None)
-        .with_name(ottla_codec::messages::TopicName(wire(name)))
+        .with_name(TopicName(wire(name)))
         .with_error_code(error.code.0)
         .with_error_message(error.message.as_deref().map(wire))
         .with_num_partitions(-1)

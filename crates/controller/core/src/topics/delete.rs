@@ -1,20 +1,12 @@
 //! DeleteTopics (KIP-4, KIP-516): deletes topics by name or by id, and refuses topics that the request lists
 //! more than once.
 
-use std::collections::BTreeMap;
-
-use ottla_codec::{
-    messages::{
-        DeleteTopicsRequest, DeleteTopicsResponse, TopicName, delete_topics_request::DeleteTopicState,
-        delete_topics_response::DeletableTopicResult,
-    },
-    persisted::metadata::RemoveTopicRecord,
-    text::wire,
+use ottla_codec::messages::{
+    delete_topics_request::DeleteTopicState, delete_topics_response::DeletableTopicResult,
 };
-use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use super::protected::check_deletion;
-use crate::DecisionBuilder;
+use crate::prelude::*;
 
 /// Topic of one entry of the request, by name or by id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,40 +55,30 @@ impl DecisionBuilder<'_, '_> {
         named: &TopicNameOrId,
         counts: &BTreeMap<TopicNameOrId, usize>,
     ) -> DeletableTopicResult {
-        let invalid = |message: &'static str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
-        let twice = counts.get(named).is_some_and(|counts| *counts > 1);
-        let (topic, unknown) = match named {
-            TopicNameOrId::Name(name) => (self.image().topic(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            TopicNameOrId::Id(id) => (self.image().topic_by_id(*id), ErrorCode::UNKNOWN_TOPIC_ID),
+        let (name, id, topic) = match named {
+            TopicNameOrId::Name(name) => {
+                (Some(TopicName(wire(name))), TopicId::ZERO, self.image().topic(name))
+            }
+            TopicNameOrId::Id(id) => (None, *id, self.image().topic_by_id(*id)),
         };
-        let topic = topic.cloned();
-        let given = |named: &TopicNameOrId| match named {
-            TopicNameOrId::Name(name) => (Some(TopicName(wire(name))), TopicId::ZERO),
-            TopicNameOrId::Id(id) => (None, *id),
-        };
-        let refuse = |error| {
-            let (name, id) = given(named);
-            failed(name, id, error)
-        };
-        if twice {
-            let what = if matches!(named, TopicNameOrId::Name(_)) {
-                "Duplicate topic name."
-            } else {
-                "Duplicate topic id."
-            };
-            return refuse(invalid(what));
+        let is_by_name = name.is_some();
+        if counts.get(named).is_some_and(|count| *count > 1) {
+            let what = if is_by_name { "Duplicate topic name." } else { "Duplicate topic id." };
+            return failed(name, id, invalid_request(what));
         }
-        let Some(topic) = topic else {
-            let message = match named {
-                TopicNameOrId::Name(_) => "This server does not host this topic-partition.",
-                TopicNameOrId::Id(_) => "This server does not host this topic ID.",
+        let Some(topic) = topic.cloned() else {
+            let (code, message) = match is_by_name {
+                true => {
+                    (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition.")
+                }
+                false => (ErrorCode::UNKNOWN_TOPIC_ID, "This server does not host this topic ID."),
             };
-            return refuse(ApiError::new(unknown, message));
+            return failed(name, id, ApiError::new(code, message));
         };
         let name = Some(TopicName(wire(&topic.name)));
-        if matches!(named, TopicNameOrId::Name(_)) && counts.contains_key(&TopicNameOrId::Id(topic.id)) {
+        if is_by_name && counts.contains_key(&TopicNameOrId::Id(topic.id)) {
             let message = "The provided topic name maps to an ID that was already supplied.";
-            return failed(name, topic.id, invalid(message));
+            return failed(name, topic.id, invalid_request(message));
         }
         if let Err(error) =
             check_deletion(&topic.name).and_then(|()| self.charge_mutation_quota(topic.partitions.len()))
@@ -110,7 +92,7 @@ impl DecisionBuilder<'_, '_> {
 
 /// Returns the topic of an entry, which must have a name or an id, but not both.
 fn named(state: &DeleteTopicState) -> Result<TopicNameOrId, ApiError> {
-    let invalid = |message: &'static str| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    let invalid = |message: &'static str| Err(invalid_request(message));
     match (&state.name, TopicId(state.topic_id)) {
         (Some(_), id) if !id.is_zero() => invalid("You may not specify both topic name and topic id."),
         (Some(name), _) => Ok(TopicNameOrId::Name(name.to_string())),
@@ -121,7 +103,6 @@ fn named(state: &DeleteTopicState) -> Result<TopicNameOrId, ApiError> {
 
 fn failed(name: Option<TopicName>, id: TopicId, error: ApiError) -> DeletableTopicResult {
     DeletableTopicResult::default()
-        .with_error_message(None)
         .with_name(name)
         .with_topic_id(id.0)
         .with_error_code(error.code.0)

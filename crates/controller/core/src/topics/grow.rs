@@ -1,23 +1,17 @@
 //! CreatePartitions (KIP-195): adds partitions to a topic, unless it is a protected internal topic or a
 //! read-only mirror topic.
 
-use ottla_codec::{
-    messages::{
-        CreatePartitionsRequest, CreatePartitionsResponse, TopicName,
-        create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
-        create_partitions_response::CreatePartitionsTopicResult,
-    },
-    text::wire,
+use ottla_codec::messages::{
+    create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic},
+    create_partitions_response::CreatePartitionsTopicResult,
 };
 use ottla_config::mirror::TopicMirror;
-use ottla_metadata::{MetadataEntry, Topic};
-use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name, protected::check_growth, replication_factor,
     without_duplicates,
 };
-use crate::{DecisionBuilder, PlacementSpec};
+use crate::{PlacementSpec, prelude::*};
 
 impl DecisionBuilder<'_, '_> {
     /// Adds partitions to topics. Each topic succeeds or fails on its own.
@@ -102,7 +96,7 @@ impl DecisionBuilder<'_, '_> {
                 "Attempted to add {added} additional partition(s), but only {} assignment(s) were specified.",
                 assignments.len()
             );
-            return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+            return Err(invalid_assignment(message));
         }
         let factor = replication_factor(topic);
         let replicas = |assignment: &CreatePartitionsAssignment| {

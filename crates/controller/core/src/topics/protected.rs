@@ -1,8 +1,9 @@
 //! Refuses changes of internal topics that would make the brokers lose the state that they store there. Kafka
 //! allows these changes.
 
-use ottla_metadata::ConfigValues;
-use ottla_types::{ApiError, ErrorCode, REMOTE_METADATA_TOPIC, fixed_topic_configs, is_protected_topic};
+use ottla_types::{REMOTE_METADATA_TOPIC, fixed_topic_configs, is_protected_topic};
+
+use crate::prelude::*;
 
 /// Refuses more partitions for a protected topic.
 pub(super) fn check_growth(topic: &str) -> Result<(), ApiError> {
@@ -50,7 +51,7 @@ pub(crate) fn check_fixed_configs(
             let message = format!(
                 "The internal topic {topic} needs {key}={fixed}, so that the brokers keep their state."
             );
-            return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+            return Err(invalid_config(message));
         }
     }
     Ok(())

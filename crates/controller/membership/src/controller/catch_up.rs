@@ -80,7 +80,7 @@ impl Inner {
                 let peer = self.connection(Channel::Clients, &at);
                 let mut retry = RetryState::new(self, Channel::Clients);
                 let response = tokio::select! {
-                    response = peer.request::<DescribeQuorumRequest>(0..=2, |_| request()) => response,
+                    response = peer.request(0..=2, |_| describe_quorum()) => response,
                     () = retry.wait_until_replaced(at.id) => continue,
                 };
                 match response.map(|(_, response)| high_watermark_in(&response)) {
@@ -100,7 +100,8 @@ impl Inner {
     }
 }
 
-fn request() -> DescribeQuorumRequest {
+/// Returns the request for the state of the metadata quorum.
+pub(crate) fn describe_quorum() -> DescribeQuorumRequest {
     let topic = TopicData::default()
         .with_topic_name(TopicName(METADATA_TOPIC.into()))
         .with_partitions(vec![PartitionData::default()]);

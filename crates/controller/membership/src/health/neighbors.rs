@@ -34,11 +34,12 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Maximum time that requests wait for the response to a probe. The connections of a killed process are
 /// closed within this time.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(10);
-/// Interval between probes of a broker that responded too late or rejected authentication. Requests do not
-/// wait for such a broker until it responds in time again.
+/// Interval between probes of a broker that responded too late, rejected authentication, or keeps closing
+/// connections. Requests do not wait for such a broker until it responds in time again.
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that ends within this time counts as short-lived: the broker may have refused it, for example
-/// because of a connection limit. After three in a row, reconnecting is delayed.
+/// because of a connection limit, or its proxy may have outlived it. After three in a row, reconnecting is
+/// delayed.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
 
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
@@ -112,17 +113,16 @@ async fn keep_connected(mut watched: WatchedBroker, endpoint: Endpoint, peers: P
                 }
                 drop(connection);
                 watched.is_connected = false;
+                short_lived_count = if since.elapsed() < SHORT_LIVED { short_lived_count + 1 } else { 0 };
                 if let DisconnectReason::Refused(why) = end {
                     debug!("Broker {id} is alive, but does not accept this broker: {why}");
-                    sleep(SLOW_PROBE_INTERVAL).await;
+                } else if short_lived_count < 3 {
+                    // Reconnect immediately. The broker may have closed an idle connection, or it may be
+                    // exiting with its listener still open.
                     continue;
                 }
-                short_lived_count = if since.elapsed() < SHORT_LIVED { short_lived_count + 1 } else { 0 };
-                // Reconnect immediately. The broker may have closed an idle connection, or it may be exiting
-                // with its listener still open.
-                if short_lived_count < 3 {
-                    continue;
-                }
+                sleep(SLOW_PROBE_INTERVAL).await;
+                continue;
             }
             // No process is listening, or the process is exiting.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
@@ -322,6 +322,20 @@ mod tests {
         assert!(health.holds((2, 20), |it| it.missing_since.is_some()), "the process may be ending");
         answer_probe(&mut second).await.expect("a probe");
         until("found", || !health.holds((2, 20), |it| it.missing_since.is_some())).await;
+    }
+
+    #[tokio::test]
+    async fn backs_off_when_a_proxy_closes_each_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let _watch = watch(listener.local_addr().expect("bound").port());
+        let mut connections = 0;
+        let proxy = async {
+            while listener.accept().await.is_ok() {
+                connections += 1;
+            }
+        };
+        timeout(SLOW_PROBE_INTERVAL * 3 / 4, proxy).await.expect_err("the proxy keeps running");
+        assert!(connections <= 3, "{connections} connections");
     }
 
     #[tokio::test]

@@ -63,12 +63,8 @@ impl PeerHealth {
         self: &Arc<Self>,
         is_in_response: &mut dyn FnMut(NodeId) -> bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let until = self
-            .awaited_decisions()
-            .into_iter()
-            .filter(|(id, _)| is_in_response(*id))
-            .map(|it| it.1)
-            .max()?;
+        let awaited = self.awaited_decisions().into_iter().filter(|(id, _)| is_in_response(*id));
+        let until = awaited.map(|(_, until)| until).max()?;
         let health = self.clone();
         Some(async move {
             let mut watch = health.image.watch();
@@ -91,17 +87,15 @@ impl PeerHealth {
     /// Returns the recently lost brokers that the controller has not handled yet, each with the deadline for
     /// waiting.
     fn awaited_decisions(&self) -> Vec<(NodeId, Instant)> {
-        let mut losses: Vec<_> = self
-            .table
-            .lock()
-            .iter()
-            .filter_map(|(lost, it)| Some((*lost, it.missing_since? + DECISION_TIMEOUT)))
-            .collect();
-        // The second condition is checked last because it scans all partitions.
-        losses.retain(|(lost, until)| {
-            *until > Instant::now() && awaits_controller_decision(&self.image.load(), *lost)
-        });
-        losses.into_iter().map(|((id, _), until)| (id, until)).collect()
+        let table = self.table.lock();
+        let losses =
+            table.iter().filter_map(|(lost, it)| Some((*lost, it.missing_since? + DECISION_TIMEOUT)));
+        let recent: Vec<_> = losses.filter(|(_, until)| *until > Instant::now()).collect();
+        // The next check scans all partitions.
+        drop(table);
+        let awaited =
+            recent.into_iter().filter(|(lost, _)| awaits_controller_decision(&self.image.load(), *lost));
+        awaited.map(|((id, _), until)| (id, until)).collect()
     }
 }
 

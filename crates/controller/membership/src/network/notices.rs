@@ -1,11 +1,8 @@
 //! Reports the state of the clock to the operator, in the log and in metrics.
 
-use std::sync::Arc;
-
 use ottla_clock::ClockCorrector;
 use ottla_metrics::{MetricsSource, MetricsWriter};
 use ottla_report::network::skew_text;
-use ottla_types::Millis;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -33,22 +30,12 @@ impl MetricsSource for ClockMetrics {
     }
 }
 
-/// Logs each change of the clock's state once.
-pub(super) struct ClockReporter {
-    metrics: Arc<ClockMetrics>,
-    started: Millis,
-}
-
-impl ClockReporter {
-    pub(super) fn new(metrics: Arc<ClockMetrics>, started: Millis) -> Self {
-        Self { metrics, started }
-    }
-
+impl ClockMetrics {
     /// Updates the metrics, and logs a line if the clock's skew or the pause of expiry has begun or ended.
-    pub(super) fn update(&self, corrector: ClockCorrector, now: Millis) {
-        let is_paused = corrector.is_expiry_paused() && now.since(self.started) > QUIET_MS;
+    pub(super) fn update(&self, corrector: ClockCorrector, uptime_ms: i64) {
+        let is_paused = corrector.is_expiry_paused() && uptime_ms > QUIET_MS;
         let new = ClockStatus { skew_ms: corrector.skew_ms(), is_skewed: corrector.is_skewed(), is_paused };
-        let old = std::mem::replace(&mut *self.metrics.0.lock(), new);
+        let old = std::mem::replace(&mut *self.0.lock(), new);
         if new.is_skewed && !old.is_skewed {
             let effect = match corrector.confirmed() {
                 Some(_) => "This node uses the cluster's time instead",

@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 
 use ottla_clock::ClockReading;
-use ottla_codec::messages::{
-    DescribeQuorumRequest, OttlaNetworkRequest,
-    describe_quorum_request::{PartitionData, TopicData},
-};
+use ottla_codec::messages::OttlaNetworkRequest;
 use ottla_metadata::Image;
 use ottla_net::peer::{Peer, PeerError, PeerId};
 use ottla_report::network::NodeView;
-use ottla_types::{Clock as _, METADATA_TOPIC, Millis, NodeId};
+use ottla_types::{Clock as _, Millis, NodeId};
 
 use super::NetworkWatch;
-use crate::controller::{ActiveController, registered_endpoint};
+use crate::controller::{ActiveController, describe_quorum, registered_endpoint};
 
 /// Maximum number of brokers that one node compares its clock with.
 const MAX_BROKERS: usize = 4;
@@ -47,17 +44,11 @@ impl NetworkWatch {
     pub(super) fn other_controllers(&self) -> Vec<Witness> {
         let config = &self.context.config;
         let image = self.context.image.get();
-        let mut nodes = BTreeMap::new();
-        for voter in &config.quorum.voters {
-            nodes.insert(voter.id, (&*voter.host, voter.port));
-        }
+        let voters = config.quorum.voters.iter();
+        let mut nodes: BTreeMap<_, _> = voters.map(|voter| (voter.id, (&*voter.host, voter.port))).collect();
         if nodes.is_empty() {
-            for &id in image.controllers.keys() {
-                nodes.extend(
-                    registered_endpoint(config, &image, id)
-                        .map(|address| (id, (&*address.host, address.port))),
-                );
-            }
+            let address = |id| registered_endpoint(config, &image, id).map(|at| (id, (&*at.host, at.port)));
+            nodes.extend(image.controllers.keys().copied().filter_map(address));
         }
         nodes.remove(&config.node_id);
         self.controllers.retain(|id| nodes.contains_key(id));
@@ -134,12 +125,8 @@ impl NetworkWatch {
     /// as its own last caught-up timestamp.
     async fn ask_kafka(&self, witness: &Witness) -> Option<ClockReading> {
         let PeerId::Controller(id) = witness.id else { return None };
-        let topic = TopicData::default()
-            .with_topic_name(ottla_client::topic_name(METADATA_TOPIC))
-            .with_partitions(vec![PartitionData::default()]);
-        let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic]);
         let sent = self.context.clock.ticks();
-        let (_, response) = witness.peer.request(1..=2, request).await.ok()?;
+        let (_, response) = witness.peer.request(1..=2, |_| describe_quorum()).await.ok()?;
         let state = response.topics.first()?.partitions.first().filter(|state| state.leader_id.0 == id)?;
         let own = state.current_voters.iter().filter(|voter| voter.replica_id.0 == id);
         let wall_ms = own.map(|voter| voter.last_caught_up_timestamp).max().filter(|ms| *ms > 0)?;

@@ -9,7 +9,8 @@ use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 use super::{Core, rejoin::UNCOUNTED, snapshots::parse_snapshot};
 use crate::{
     Membership, checkpoint,
-    recover::{batch_of, conf_change, restore},
+    entry::{batch_of, conf_change},
+    recover::restore,
     reports::MAX_MEMBERS,
 };
 
@@ -145,10 +146,10 @@ impl<M: StateMachine> Core<M> {
             Ok::<_, crate::RaftError>(id)
         };
         let id = read().map_err(|error| error.to_string())?;
-        // Installing a snapshot with a newer raft index must not move the end of the metadata log backward.
-        let ends_before_log =
-            metadata.index > self.raw_node.raft.raft_log.committed && id.end_offset < self.log.end();
-        ensure(id.end_offset >= 0 && !ends_before_log, "snapshot ends before this member's log")
+        // Installing a snapshot with a newer raft index must not move the high watermark backward.
+        let is_behind =
+            metadata.index > self.raw_node.raft.raft_log.committed && id.end_offset < self.high_watermark;
+        ensure(id.end_offset >= 0 && !is_behind, "snapshot ends before this member's committed records")
     }
 
     /// Checks a follower's response. A follower cannot have entries that this leader lacks.

@@ -10,8 +10,8 @@
 //! - Raft elects another leader. Commands that wait for a commit then fail.
 //! - Most voters have been silent for too long, or most observers can reach only other controllers. The
 //!   leader then becomes a follower.
-//! - The node shuts down and calls `resign`. The leader waits until a majority knows that all entries are
-//!   committed, and then transfers its leadership.
+//! - The node shuts down and calls `resign`. The leader waits until its entries are committed, and then
+//!   transfers its leadership.
 
 use ottla_state_machine::{Ctx, StateMachine};
 
@@ -37,9 +37,7 @@ impl<M: StateMachine> Core<M> {
         if leads && self.opened_term != term {
             self.open_term(term, ctx)?;
         }
-        // Transfer only after a majority knows the commit index, because the voters ignore this leader's
-        // commits once the successor campaigns.
-        if self.is_resigning && leads && self.has_majority_applied_all() {
+        if self.is_resigning && leads && self.has_applied_all() {
             self.transfer_leadership();
         }
         Ok(())
@@ -116,24 +114,14 @@ impl<M: StateMachine> Core<M> {
 
     /// True if [`resign`](Self::resign) is complete, so that the member can stop.
     ///
-    /// An entry reaches a member's metadata log only when the member knows that it is committed, and if Kafka
-    /// takes over the directories, it relies on finding each committed record in a majority of these logs. A
-    /// follower therefore waits until it has applied its entries, and a leader waits until a majority has. A
-    /// leader also keeps waiting as long as there is another voter that could take over.
+    /// A member first waits for the commit of its entries, so that commands in progress can finish. A leader
+    /// also waits as long as there is another voter that could take over.
     pub fn has_resigned(&self) -> bool {
-        self.is_resigning
-            && match self.is_leader() {
-                true => self.has_majority_applied_all() && self.successor().is_none(),
-                false => self.raw_node.store().last_entry_index() == self.applied.0,
-            }
+        self.is_resigning && self.has_applied_all() && (!self.is_leader() || self.successor().is_none())
     }
 
-    /// True if most voters have told this leader that they know its last entry to be committed.
-    fn has_majority_applied_all(&self) -> bool {
-        let raft = &self.raw_node.raft;
-        let voters = &self.conf_state().voters;
-        let progress = voters.iter().filter_map(|id| raft.prs().get(*id));
-        2 * progress.filter(|it| it.committed_index >= raft.raft_log.last_index()).count() > voters.len()
+    fn has_applied_all(&self) -> bool {
+        self.raw_node.raft.raft_log.last_index() == self.applied.0
     }
 
     /// Returns the recently active voter with the longest log, other than this member.

@@ -11,21 +11,23 @@
 //! 3. It adopts the highest reported term, and treats its vote in that term as already cast.
 //! 4. Once all voters have reported, the most advanced log end is its *goal*, which covers every entry that
 //!    it may have acknowledged. From then on it votes, but only for candidates whose log reaches the goal.
-//! 5. It has rejoined when its own log reaches the goal.
+//! 5. It has rejoined when its own log reaches the goal. If only its own metadata log does, it adopts that
+//!    log (`adopt.rs`).
 //!
 //! The requests and the reports reuse the message types `MsgReadIndex` and `MsgReadIndexResp`, and are never
 //! passed to raft-rs.
 
 use ottla_state_machine::{Ctx, StateMachine};
-use ottla_types::Millis;
+use ottla_types::{LeaderEpoch, Millis};
 use raft::{
-    INVALID_ID, ProgressState,
+    INVALID_ID, ProgressState, Storage,
     eraftpb::{Message, MessageType},
 };
+use uuid::Uuid;
 
 use super::Core;
 use crate::{
-    RaftError, node_of,
+    RaftError, Voter, VoterEndpoint, node_of, raft_id,
     reports::{Position, Report, VoterReports},
 };
 
@@ -42,12 +44,25 @@ pub(super) struct Rejoining {
     /// Random number that each report must echo, so that reports from before the state was lost are ignored.
     nonce: [u8; 8],
     next_warning: Millis,
+    /// The end of the metadata log, which may be ahead of raft's log.
+    log_position: Position,
+    /// False if the metadata log lacks records that this member has had, or has an impossible epoch.
+    is_log_complete: bool,
+    /// The voters at the end of the metadata log, which apply while raft knows none.
+    log_voters: Vec<Voter>,
 }
 
 impl Rejoining {
-    pub(super) fn new(raft_id: u64, ctx: &mut Ctx<'_>) -> Self {
+    fn new(raft_id: u64, ctx: &mut Ctx<'_>) -> Self {
         let nonce = (ctx.rng)().to_be_bytes();
-        Self { reports: VoterReports::new(raft_id), nonce, next_warning: ctx.now.plus(FIRST_WARNING_MS) }
+        Self {
+            reports: VoterReports::new(raft_id),
+            nonce,
+            next_warning: ctx.now.plus(FIRST_WARNING_MS),
+            log_position: Position::default(),
+            is_log_complete: false,
+            log_voters: Vec::new(),
+        }
     }
 }
 
@@ -64,6 +79,67 @@ impl<M: StateMachine> Core<M> {
     /// True while this member does not count as a voter, because its raft state is new or was incomplete.
     pub fn is_rejoining(&self) -> bool {
         self.rejoining.is_some()
+    }
+
+    /// Starts rejoining, or continues after raft's log was discarded, with what the metadata log knows.
+    pub(super) fn begin_rejoin(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
+        let mut quorum = self.membership.clone();
+        let mut epoch = self.last_epoch;
+        self.log.read(self.high_watermark, &mut |batch| {
+            let offset = batch.header.base_offset;
+            epoch = batch.header.partition_leader_epoch;
+            quorum.apply_batch(&batch).map_err(|why| RaftError::InvalidRecords { offset, why })
+        })?;
+        // No checksum covers an epoch, but it cannot be later than this member's term. A lost term counts
+        // too, so that voters with empty disks cannot start a new cluster next to the existing one.
+        let epoch = u64::from(epoch.unsigned_abs());
+        let term = epoch.min(self.raw_node.raft.term).max(self.raw_node.store().lost_term().unwrap_or(0));
+        let rejoining = self.rejoining.get_or_insert_with(|| Rejoining::new(self.raft_id, ctx));
+        rejoining.log_position = Position { term, offset: self.log.end(), index: 0 };
+        rejoining.is_log_complete = term == epoch;
+        rejoining.log_voters = quorum.voters;
+        Ok(())
+    }
+
+    /// Notes that the metadata log is no longer ahead of raft's log.
+    pub(super) fn forget_log_position(&mut self) {
+        if let Some(rejoining) = &mut self.rejoining {
+            rejoining.log_position = Position::default();
+        }
+    }
+
+    /// Returns the raft id and the endpoints of each voter at the end of the metadata log, while rejoining.
+    /// Until a voter has reported its raft id, that id is assumed to be of the same kind as this member's.
+    pub(super) fn log_voter_addresses(&self) -> impl Iterator<Item = (u64, Vec<VoterEndpoint>)> {
+        let is_plain = self.raft_id == raft_id(self.options.node_id, Uuid::nil());
+        self.rejoining.iter().flat_map(|rejoining| &rejoining.log_voters).map(move |voter| {
+            let guess = raft_id(voter.id, if is_plain { Uuid::nil() } else { voter.directory_id });
+            (self.voter_changes.reported_raft_id(voter).unwrap_or(guess), voter.endpoints.clone())
+        })
+    }
+
+    /// Returns the raft ids of the voters at the end of the metadata log.
+    pub(super) fn log_voters(&self) -> Vec<u64> {
+        self.log_voter_addresses().map(|(raft_id, _)| raft_id).collect()
+    }
+
+    /// Returns the voters that this member knows of. A metadata log that names no other voter has lost its
+    /// end, so it does not count.
+    fn known_voters(&self) -> Vec<u64> {
+        match (&self.conf_state().voters, self.log_voters()) {
+            (voters, in_log) if voters.is_empty() && in_log != [self.raft_id] => in_log,
+            (voters, _) => voters.clone(),
+        }
+    }
+
+    /// True if this member is a voter whose metadata log is ahead of all other logs.
+    pub(super) fn must_adopt(&self) -> bool {
+        let Some(rejoining) = self.rejoining.as_ref().filter(|it| it.is_log_complete) else { return false };
+        let voters = self.log_voters();
+        self.raw_node.raft.leader_id == INVALID_ID
+            && voters.len() > 1
+            && voters.contains(&self.raft_id)
+            && rejoining.reports.must_adopt(self.position(), &voters)
     }
 
     /// Applies the rules of rejoining to a valid message. Returns the message if raft-rs may see it.
@@ -94,7 +170,7 @@ impl<M: StateMachine> Core<M> {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 // Consider only a candidate whose log reaches the goal, because it has every entry that this
                 // member may have acknowledged.
-                let candidate = Position { term: message.log_term, index: message.index };
+                let candidate = position_in(&message);
                 return self.goal().is_some_and(|goal| candidate >= goal).then_some(message);
             }
             // Ignore the heartbeat's commit index, which is based on acknowledgements from before the loss.
@@ -113,36 +189,46 @@ impl<M: StateMachine> Core<M> {
             && message.commit > raft.raft_log.last_index()
     }
 
-    /// Returns the end of raft's log. If that log is empty, the member reports the last term of its metadata
-    /// log instead, so that voters with empty disks cannot start a new cluster next to the existing one.
-    fn position(&self) -> Position {
-        let log = &self.raw_node.raft.raft_log;
-        match log.last_index() {
-            0 => Position { term: self.raw_node.store().lost_term().unwrap_or(0), index: 0 },
-            index => Position { term: log.last_term(), index },
+    /// Returns the end of raft's stored log.
+    pub(super) fn raft_position(&self) -> Position {
+        let store = self.raw_node.store();
+        match store.last_entry_index() {
+            0 => Position::default(),
+            index => Position {
+                term: store.term(index).unwrap_or(0),
+                offset: self.end_offset_after_entry(index),
+                index,
+            },
         }
+    }
+
+    /// Returns the end of raft's log, or of the metadata log if that is ahead.
+    fn position(&self) -> Position {
+        self.raft_position().max(self.rejoining.as_ref().map(|it| it.log_position).unwrap_or_default())
     }
 
     /// Returns the position that this member's log must reach; `None` while reports are missing.
     fn goal(&self) -> Option<Position> {
-        let goal = self.rejoining.as_ref()?.reports.goal(&self.conf_state().voters)?;
+        let goal = self.rejoining.as_ref()?.reports.goal(&self.known_voters())?;
         Some(goal.max(self.position()))
     }
 
     /// Asks the voters and the leader for their reports. Warns if this member has waited for long.
     pub(super) fn ask_for_reports(&mut self, now: Millis) {
+        let voters = self.known_voters();
         let Some(rejoining) = &mut self.rejoining else { return };
-        let voters = &self.raw_node.store().conf_state().voters;
         if now >= rejoining.next_warning {
             rejoining.next_warning = now.plus(WARNING_INTERVAL_MS);
-            warn_of_wait(&rejoining.reports.missing(voters), self.raw_node.store().lost_term());
+            warn_of_wait(&rejoining.reports.missing(&voters));
         }
-        let mut recipients = rejoining.reports.recipients(voters);
+        let mut recipients = rejoining.reports.recipients(&voters);
         recipients.extend(Some(self.raw_node.raft.leader_id).filter(|id| *id != INVALID_ID));
         self.own_messages.extend(recipients.into_iter().map(|to| Message {
             msg_type: MessageType::MsgReadIndex.into(),
             from: self.raft_id,
             to,
+            commit: self.high_watermark.unsigned_abs(),
+            commit_term: self.last_epoch.unsigned_abs().into(),
             context: rejoining.nonce.to_vec(),
             ..Message::default()
         }));
@@ -150,7 +236,9 @@ impl<M: StateMachine> Core<M> {
 
     /// Responds to a rejoining member's request for a report.
     fn send_report(&mut self, request: Message) {
-        let Position { term: log_term, index } = self.position();
+        let epoch = LeaderEpoch::try_from(request.commit_term).unwrap_or(0);
+        self.learn_commit(request.commit.cast_signed(), epoch);
+        let Position { term: log_term, offset, index } = self.position();
         let mut report = Message {
             msg_type: MessageType::MsgReadIndexResp.into(),
             from: self.raft_id,
@@ -158,12 +246,13 @@ impl<M: StateMachine> Core<M> {
             term: self.raw_node.raft.term,
             log_term,
             index,
+            reject_hint: offset.unsigned_abs(),
             // `reject` means that the list of voters may be outdated. See `Report::is_final`.
             reject: !self.is_leader() || self.raw_node.raft.has_pending_conf(),
             context: request.context,
             ..Message::default()
         };
-        report.mut_snapshot().mut_metadata().set_conf_state(self.conf_state().clone());
+        report.mut_snapshot().mut_metadata().mut_conf_state().voters = self.known_voters();
         self.own_messages.push(report);
     }
 
@@ -175,7 +264,7 @@ impl<M: StateMachine> Core<M> {
         };
         let raft = &mut self.raw_node.raft;
         let report = Report {
-            position: Position { term: message.log_term, index: message.index },
+            position: position_in(message),
             voters: message.get_snapshot().get_metadata().get_conf_state().voters.clone(),
             is_final: !message.reject && message.term >= raft.term,
         };
@@ -197,7 +286,7 @@ impl<M: StateMachine> Core<M> {
     /// Completes the rejoin once the log has reached the goal. Raft's entries and vote must be on disk.
     pub(super) fn update_rejoining(&mut self) -> Result<(), RaftError> {
         let log = &self.raw_node.raft.raft_log;
-        let own = Position { term: log.last_term(), index: log.last_index() };
+        let own = self.raft_position();
         // Entries that are committed but not applied may change the voters.
         if log.applied < log.committed || self.goal().is_none_or(|goal| own < goal) {
             return Ok(());
@@ -249,19 +338,22 @@ impl<M: StateMachine> Core<M> {
     }
 }
 
-/// Logs why this member cannot rejoin. `lost_term` is above 0 if it has a metadata log from before.
-fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
+/// Returns the end of the sender's log, from a report or a request for a vote.
+fn position_in(message: &Message) -> Position {
+    Position { term: message.log_term, offset: message.reject_hint.cast_signed(), index: message.index }
+}
+
+/// Logs why this member cannot rejoin. `missing` are the voters that have not reported.
+fn warn_of_wait(missing: &[u64]) {
     let nodes: Vec<_> = missing.iter().filter_map(|id| node_of(*id)).collect();
-    if !nodes.is_empty() {
+    if nodes.is_empty() {
+        tracing::warn!(
+            "This controller does not vote yet. It waits for the metadata of an active controller"
+        );
+    } else {
         tracing::warn!(
             "This controller does not vote yet, because its raft state is new or incomplete. It needs an \
              answer from every voter. Start these controllers: {nodes:?}. If they run, read their logs"
-        );
-    } else if lost_term.is_some_and(|term| term > 0) {
-        tracing::warn!(
-            "This controller does not vote yet. It waits for the metadata of an active controller. If all \
-             controllers have lost their index stores, follow \"Lost index stores\" in docs/clusters.md. If \
-             Kafka used their directories last, follow \"Several controllers\" in docs/migration.md"
         );
     }
 }

@@ -5,10 +5,12 @@
 //! - The Kafka-format metadata log is handled as in Kafka: a checkpoint file is written after enough bytes or
 //!   time, or on request, and retention then deletes old checkpoints and the segments that are no longer
 //!   needed.
-//! - Raft's own log, whose committed entries are also in the metadata log, is *compacted*, which here means
+//! - Raft's own log, whose batches are also in the metadata log, is *compacted*, which here means
 //!   that its oldest entries are deleted.
 //! - A follower that needs deleted entries gets a snapshot instead. That snapshot is built on demand and
 //!   *offered*, that is, kept in memory for raft-rs to send, until it has become too old.
+
+use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_records::batches;
@@ -17,7 +19,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 use raft::eraftpb::Snapshot;
 
 use super::{Core, decide::encode};
-use crate::{RaftError, SnapshotId, checkpoint, control};
+use crate::{RaftError, SnapshotId, checkpoint, control, store::CompactionPoint};
 
 /// Maximum number of records in one batch of a snapshot. Large records make smaller batches.
 const RECORDS_PER_BATCH: usize = 1000;
@@ -47,6 +49,33 @@ impl SnapshotState {
     pub(super) fn record_install(&mut self, id: SnapshotId) {
         self.newest = Some(id);
         self.bytes = 0;
+    }
+}
+
+/// Evenly spaced points at which raft's log may be compacted.
+pub(super) struct CompactionPoints {
+    last: u64,
+    step: u64,
+    points: VecDeque<CompactionPoint>,
+}
+
+impl CompactionPoints {
+    /// Records points after `start`, two for every `max_entries` entries.
+    pub(super) fn new(start: CompactionPoint, max_entries: u64) -> Self {
+        Self { last: start.index, step: (max_entries / 2).max(1), points: VecDeque::new() }
+    }
+
+    /// Records the end of an applied entry, if it is far enough from the last point.
+    pub(super) fn entry_applied(&mut self, end: CompactionPoint) {
+        if end.index >= self.last + self.step {
+            self.last = end.index;
+            self.points.push_back(end);
+        }
+    }
+
+    /// Returns the newest point that still leaves enough entries for slow followers.
+    fn take_due(&mut self) -> Option<CompactionPoint> {
+        self.points.drain(..self.points.len().saturating_sub(2)).next_back()
     }
 }
 
@@ -93,10 +122,6 @@ impl<M: StateMachine> Core<M> {
 
     /// Keeps a snapshot in memory for followers that lag too far. Raft sends it on its next attempt.
     fn offer_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), RaftError> {
-        if self.raw_node.store().conf_index() > self.applied.0 {
-            // The recorded voters are newer than the applied state. Raft asks for the snapshot again.
-            return Ok(());
-        }
         let (id, batches) = self.snapshot_now(ctx.wall)?;
         let mut snapshot = Snapshot { data: frame_snapshot(id, &batches), ..Snapshot::default() };
         let metadata = snapshot.mut_metadata();
@@ -109,7 +134,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the committed state as the batches of a checkpoint file.
     fn snapshot_now(&self, at: Millis) -> Result<(SnapshotId, Vec<Bytes>), RaftError> {
-        let id = SnapshotId { end_offset: self.log.end(), epoch: self.last_epoch };
+        let id = SnapshotId { end_offset: self.high_watermark, epoch: self.last_epoch };
         let records = (self.codec.snapshot)(self.machine.committed());
         let mut batches = Vec::new();
         for records in records.chunks(RECORDS_PER_BATCH) {
@@ -144,7 +169,7 @@ impl<M: StateMachine> Core<M> {
     /// Deletes the oldest snapshots while the retention limits are exceeded, each together with the part of
     /// the log that the next snapshot covers.
     fn apply_retention(&mut self, wall: Millis) -> Result<(), RaftError> {
-        let mut snapshots: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();
+        let mut snapshots: VecDeque<SnapshotId> = self.files.snapshots()?.into();
         while let (Some(oldest), Some(next)) = (snapshots.front().copied(), snapshots.get(1).copied()) {
             if !self.is_too_old(oldest, wall)? && !self.exceeds_retention_bytes(&snapshots)? {
                 break;
@@ -158,10 +183,7 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// True if log and snapshots together exceed `metadata.max.retention.bytes`.
-    fn exceeds_retention_bytes(
-        &self,
-        snapshots: &std::collections::VecDeque<SnapshotId>,
-    ) -> Result<bool, RaftError> {
+    fn exceeds_retention_bytes(&self, snapshots: &VecDeque<SnapshotId>) -> Result<bool, RaftError> {
         let Ok(max_bytes) = u64::try_from(self.options.retention_bytes) else { return Ok(false) };
         let mut bytes = self.log.size();
         for id in snapshots {

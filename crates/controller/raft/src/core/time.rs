@@ -230,7 +230,7 @@ impl<M: StateMachine> Core<M> {
     /// Lets a sole voter campaign at once: it has no ticks that would start an election. Returns true if this
     /// member leads now.
     ///
-    /// After a power failure, raft-rs refuses the first campaign while a committed membership change has not
+    /// After a restart, raft-rs refuses the first campaign while a committed membership change has not
     /// been applied yet, and nothing else would start a second one.
     pub(super) fn campaign_alone(&mut self) -> Result<bool, RaftError> {
         let log = &self.raw_node.raft.raft_log;

@@ -87,7 +87,7 @@ impl<M: StateMachine> Core<M> {
         QuorumView {
             leader: self.leader(),
             epoch: epoch_of(self.raw_node.raft.term),
-            high_watermark: self.log.end(),
+            high_watermark: self.high_watermark,
             kraft_version: self.membership.kraft_version,
             voters,
             observers: observers.collect(),
@@ -124,14 +124,11 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the end of the metadata log after the entry with this raft index. Old entries are not
     /// remembered; for these, returns the offset at which raft's log begins.
-    fn end_offset_after_entry(&self, index: u64) -> Offset {
-        if index >= self.applied.0 {
-            return self.log.end();
-        }
+    pub(super) fn end_offset_after_entry(&self, index: u64) -> Offset {
         let at = self.end_offsets.partition_point(|(known, _)| *known <= index);
-        match at.checked_sub(1).and_then(|at| self.end_offsets.get(at)) {
-            Some((_, end)) => *end,
-            None => self.raw_node.store().compaction_point().offset.min(self.log.end()),
+        match at.checked_sub(1) {
+            Some(at) => self.end_offsets[at].1,
+            None => self.raw_node.store().compaction_point().offset,
         }
     }
 

@@ -120,6 +120,11 @@ impl VoterChanges {
         self.peers.get(&raft_id)
     }
 
+    /// Returns the raft id that a voter has reported for itself.
+    pub(super) fn reported_raft_id(&self, voter: &Voter) -> Option<u64> {
+        self.raft_ids.get(&(voter.id, voter.directory_id)).copied()
+    }
+
     fn finish(&mut self, result: Result<(), ApiError>) {
         if let Some(token) = self.pending.take().and_then(|pending| pending.token) {
             self.responses.push_back((token, result));
@@ -374,7 +379,7 @@ impl<M: StateMachine> Core<M> {
     /// removed keeps its plain raft id (the one without a directory id) on disk, even while it is not a
     /// member.
     fn raft_id_to_add(&self, voter: &Voter) -> u64 {
-        let reported = self.voter_changes.raft_ids.get(&(voter.id, voter.directory_id)).copied();
+        let reported = self.voter_changes.reported_raft_id(voter);
         reported.unwrap_or_else(|| self.raft_id_of(voter.id, voter.directory_id))
     }
 
@@ -583,6 +588,7 @@ impl<M: StateMachine> Core<M> {
         let voters = voters.map(|voter| (self.raft_id_of(voter.id, voter.directory_id), voter));
         let adding = adding.iter().map(|voter| (self.raft_id_to_add(voter), voter));
         addresses.extend(voters.chain(adding).map(|(raft_id, voter)| (raft_id, voter.endpoints.clone())));
+        addresses.extend(self.log_voter_addresses());
         for (raft_id, peer) in &self.voter_changes.peers {
             // Endpoints that a node reports are newer than those in the log. But in a static quorum,
             // `controller.quorum.voters` decides, as in Kafka.

@@ -3,6 +3,7 @@
 use ottla_records::Batch;
 use ottla_types::Offset;
 
+use super::raft_log::RaftLogSummary;
 use crate::{RaftError, SnapshotId, checkpoint, disk::Files};
 
 /// The newest intact snapshot, and any corrupt ones that are newer.
@@ -14,14 +15,11 @@ pub(super) struct SnapshotSelection {
 }
 
 impl SnapshotSelection {
-    /// Reads snapshots until one is intact. `raft_end` is the offset at which raft's log ends.
-    ///
-    /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's
-    /// log, the installation had only begun, and the snapshot is ignored.
-    pub(super) fn read(files: &dyn Files, raft_end: Option<Offset>) -> Result<Self, RaftError> {
+    /// Reads snapshots until one is intact. If raft's log is usable, only those count that it continues.
+    pub(super) fn read(files: &dyn Files, raft: Option<&RaftLogSummary<'_>>) -> Result<Self, RaftError> {
         let mut selection = Self::default();
         let snapshots = files.snapshots()?.into_iter().rev();
-        for id in snapshots.filter(|id| raft_end.is_none_or(|end| id.end_offset <= end)) {
+        for id in snapshots.filter(|id| raft.is_none_or(|raft| raft.continues(*id))) {
             match checkpoint::split(files.read(id)?) {
                 Ok(batches) => {
                     selection.intact = Some((id, batches));
@@ -31,6 +29,11 @@ impl SnapshotSelection {
             }
         }
         Ok(selection)
+    }
+
+    /// Returns the offset at which the intact snapshot ends, or 0 without one.
+    pub(super) fn end(&self) -> Offset {
+        self.intact.as_ref().map_or(0, |(id, _)| id.end_offset)
     }
 
     /// Returns the error for the newest corrupt snapshot, if it ends after `offset`.

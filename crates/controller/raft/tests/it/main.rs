@@ -10,5 +10,8 @@ mod on_disk;
 mod quorum;
 mod rejoin;
 mod single_voter;
+#[path = "../../../../dev/xtask/tests/size/mod.rs"]
+mod size;
 mod support;
+mod switch;
 mod world;

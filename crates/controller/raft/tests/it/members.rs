@@ -1,7 +1,7 @@
 //! Quorums of several members on simulated disks and networks. Leaders lose power, are isolated, and restart
 //! without their unsynced data. Members install snapshots, join, leave, and receive invalid messages.
 
-use ottla_raft::{InitialVoters, Membership, MetadataLog, PeerInfo, Voter, VoterChange};
+use ottla_raft::{InitialVoters, Membership, PeerInfo, Voter, VoterChange};
 use ottla_types::{ErrorCode, NodeId};
 use uuid::Uuid;
 
@@ -145,38 +145,6 @@ fn transfers_leadership_when_leader_stops() {
         assert!(world.now - before < 50, "seed {seed}: {} ms without a leader", world.now - before);
         world.kill(leader, false);
         world.create("after");
-    }
-}
-
-/// After a clean shutdown, a majority must have the last change in its metadata log. Kafka reads only the
-/// metadata logs, so it could otherwise elect a member that lacks the change.
-#[test]
-fn leaves_last_change_on_a_majority_when_all_stop() {
-    for seed in 0..200 {
-        let voters = if seed % 2 == 0 { 3 } else { 5 };
-        let mut world = World::new(seed, voters);
-        world.broker();
-        world.wait_for_convergence();
-        let leader = world.elected();
-        world.submit(leader, support::create("last", 1));
-        world.process(leader);
-        let mut random = seed;
-        let stops: Vec<_> = (1..=voters).map(|id| (id, next(&mut random) % 6)).collect();
-        // The driver waits at most one second for a member to resign.
-        for ms in 0..1000 {
-            for (id, _) in stops.iter().filter(|(_, at)| *at <= ms) {
-                world.with(*id, |core, _| core.resign());
-                world.process(*id);
-                if world.with(*id, |core, _| core.has_resigned()) == Some(true) {
-                    world.kill(*id, false);
-                }
-            }
-            // Stall a random member, so that the others get ahead of it.
-            world.stall([stops[usize::try_from(next(&mut random)).expect("64 bits") % stops.len()].0], 1);
-        }
-        let mut ends: Vec<_> = world.members.values().map(|member| MetadataLog::end(&member.disk)).collect();
-        ends.sort_unstable();
-        assert_eq!(ends[ends.len() / 2], ends[ends.len() - 1], "seed {seed}: the logs end at {ends:?}");
     }
 }
 
@@ -415,10 +383,9 @@ fn adds_announced_controller_as_observer_then_voter() {
     let moved = Voter { endpoints: voter(8).endpoints, ..voter(2) };
     let token = world.change(1, VoterChange::Update { voter: moved.clone() });
     world.until(2000, |world| world.changed.contains_key(&token));
-    world.wait_for_convergence();
     let known =
         |world: &World| -> Membership { world.members[&2].core.as_ref().expect("runs").membership().clone() };
-    assert_eq!(known(&world).voters, [voter(1), moved]);
+    world.until(1000, |world| known(world).voters == [voter(1), moved.clone()]);
     // The voter reports its real endpoints, which the leader writes to the log.
     world.introduce(2);
     world.until(1000, |world| known(world).voters == [voter(1), voter(2)]);

@@ -58,7 +58,7 @@ fn world(seed: u64, quorum: Quorum, count: NodeId) -> World {
     world
 }
 
-fn delete_keys(disk: &mut MemoryDisk, from: &[u8], to: &[u8]) {
+fn delete_keys(disk: &MemoryDisk, from: &[u8], to: &[u8]) {
     disk.write(vec![KeyChange::DeleteRange(from.to_vec(), to.to_vec())], true).expect("memory");
 }
 
@@ -75,10 +75,10 @@ fn lose(world: &mut World, id: NodeId, loss: Loss) {
                 member.initial_voters = InitialVoters::Join;
             }
         }
-        Loss::Store => delete_keys(&mut member.disk, b"", b"z"),
+        Loss::Store => delete_keys(&member.disk, b"", b"z"),
         Loss::EndOfStore => {
             let (last, _) = member.disk.last(b"e", b"f").expect("memory").expect("an entry");
-            delete_keys(&mut member.disk, &last, b"f");
+            delete_keys(&member.disk, &last, b"f");
         }
         Loss::Log => member.disk.truncate(1).expect("memory"),
     }
@@ -203,6 +203,8 @@ fn votes_only_in_terms_after_its_loss() {
             term: asked,
             log_term: term,
             index,
+            // The end offset of the candidate's log.
+            reject_hint: index,
             ..Message::default()
         };
         world.net.clear();
@@ -267,7 +269,7 @@ fn rejoins_when_the_leader_knows_of_lost_entries() {
     world.create("confirmed");
     world.wait_for_convergence();
     world.kill(id, false);
-    delete_keys(&mut disk, b"", b"z");
+    delete_keys(&disk, b"", b"z");
     disk.write(old_keys, true).expect("memory");
     disk.truncate(old_end).expect("memory");
     world.start(id);
@@ -282,29 +284,12 @@ fn rejoins_when_quorum_state_has_a_later_epoch() {
     let mut world = world(6, Quorum::Static, 3);
     (1..=3).for_each(|id| world.kill(id, false));
     for member in world.members.values_mut() {
-        ottla_raft::Files::record_leader(&mut member.disk, 1, 9).expect("memory");
+        ottla_raft::Files::record_epoch(&mut member.disk, 9, Some(1)).expect("memory");
     }
     (1..=3).for_each(|id| world.start(id));
     assert!((1..=3).all(|id| world.rejoins(id)));
     assert_votes(&mut world, 1);
     assert_eq!(world.topics(1), TOPICS + 1);
-}
-
-#[test]
-fn notes_its_vote_when_it_stops_during_an_election() {
-    let mut world = world(6, Quorum::Static, 3);
-    let old = world.elected();
-    world.kill(old, false);
-    let is_vote = |it: &&Message| it.msg_type == MessageType::MsgRequestVoteResponse as i32 && !it.reject;
-    world.until(10_000, |world| world.net.iter().any(|it| is_vote(&it)));
-    let vote = world.net.iter().find(is_vote).expect("a vote").clone();
-    let id = ottla_raft::node_of(vote.from).expect("a node");
-    world.with(id, |core, _| core.stop(&mut |_| {}).expect("memory"));
-    let noted = ottla_raft::Files::recorded_epoch(&world.members[&id].disk).expect("memory");
-    assert_eq!(noted, i32::try_from(vote.term).ok());
-    world.kill(id, true);
-    world.start(id);
-    assert!(!world.rejoins(id));
 }
 
 #[test]
@@ -344,19 +329,28 @@ fn starts_a_new_cluster_only_when_all_voters_run() {
     assert!((1..=3).all(|id| !world.rejoins(id)));
 }
 
-/// Controllers that are migrated from Kafka are in the same state: they have a metadata log, but no store.
 #[test]
-fn keeps_metadata_logs_when_no_voter_has_a_store() {
+fn adopts_the_last_metadata_log_when_no_voter_has_a_store() {
     let mut world = world(8, Quorum::Static, 3);
     lose(&mut world, 1, Loss::Store);
     (2..=3).for_each(|id| lose(&mut world, id, Loss::Disk));
-    world.skip(10_000);
-    assert_eq!((world.leader(), world.topics(1)), (None, TOPICS));
-    // The remedy is to start one node as the only voter.
-    (1..=3).for_each(|id| world.kill(id, true));
-    world.members.get_mut(&1).expect("a member").initial_voters = InitialVoters::Static(vec![voter(1)]);
-    world.start(1);
-    assert_eq!((world.elected(), world.topics(1)), (1, TOPICS));
+    assert_eq!(world.elected(), 1);
+    assert_votes(&mut world, 2);
+    assert!((1..=3).all(|id| world.topics(id) == TOPICS + 1));
+}
+
+/// Only the two voters that have lost their stores had the topic.
+#[test]
+fn prefers_a_later_metadata_log_to_the_last_store() {
+    for quorum in QUORUMS {
+        let mut world = world(8, quorum, 3);
+        world.kill(1, false);
+        world.create("acknowledged");
+        (2..=3).for_each(|id| lose(&mut world, id, Loss::Store));
+        world.start(1);
+        assert_votes(&mut world, 1);
+        assert!((1..=3).all(|id| world.topics(id) == TOPICS + 2), "{quorum:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Invariants of a classic group that must hold between commands.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::ClassicGroup;
 use crate::ClassicGroupState;
@@ -20,7 +20,7 @@ impl ClassicGroup {
     pub(crate) fn check(&self) {
         let joining = self.members.values().filter(|member| member.join.is_some()).count();
         assert_eq!(self.joining, joining, "waiting joins are counted");
-        let mut offers: HashMap<_, usize> = HashMap::new();
+        let mut offers: BTreeMap<_, usize> = BTreeMap::new();
         for member in self.members.values() {
             let names: BTreeSet<_> = member.protocols.iter().map(|protocol| protocol.name.clone()).collect();
             names.into_iter().for_each(|name| *offers.entry(name).or_default() += 1);

@@ -9,16 +9,15 @@ use ottla_types::ErrorCode;
 use super::{ClassicGroup, Member};
 use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, JoinResult, turn::DecisionContext};
 
+/// Time in milliseconds after which the first JoinGroup of a new member fails. Kafka has no setting for it.
+const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 300_000;
+
 impl ClassicGroup {
     /// Handles a JoinGroup. The caller has checked the limits of the session timeout.
-    pub(crate) fn join(
-        &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        from: RequestToken,
-        join: JoinGroup,
-    ) {
+    pub(crate) fn join(&mut self, context: &mut DecisionContext<'_>, from: RequestToken, join: JoinGroup) {
         if !self.has_capacity_for(&join.member_id, context.config.max_size) {
-            self.remove_refused_member(context, &join.member_id);
+            self.remove_member(context, &join.member_id);
+            self.complete_join_if_all_joined(context);
             context.refuse_join(from, &Arc::from(""), ErrorCode::GROUP_MAX_SIZE_REACHED);
         } else if !self.supports_protocols(&join.protocol_type, &join.protocols) {
             context.refuse_join(from, &join.member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
@@ -54,19 +53,9 @@ impl ClassicGroup {
         }
     }
 
-    fn remove_refused_member(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
-        self.remove_member(context, member_id);
-        self.complete_join_if_all_joined(context);
-    }
-
     /// Handles a JoinGroup without a member id. A static member is added, or replaces its predecessor. A
     /// dynamic member is first only given an id, if its client supports that.
-    fn join_without_id(
-        &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        from: RequestToken,
-        join: JoinGroup,
-    ) {
+    fn join_without_id(&mut self, context: &mut DecisionContext<'_>, from: RequestToken, join: JoinGroup) {
         let Some(instance_id) = join.group_instance_id.clone() else {
             let member_id = context.new_member_id(&join.client_id);
             if !join.requires_known_member_id {
@@ -74,8 +63,8 @@ impl ClassicGroup {
             }
             // KIP-394: only hand out an id for now. If the client never receives this response, it leaves
             // behind an unused id instead of a member.
-            let session_end = context.deadline_in(join.session_timeout_ms.into());
-            context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
+            let timer = self.timer(ClassicTimer::Session(member_id.clone()));
+            context.set_timer(timer, join.session_timeout_ms.into());
             context.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
             self.pending_member_ids.insert(member_id);
             return;
@@ -89,7 +78,7 @@ impl ClassicGroup {
 
     fn add_member(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         member_id: Arc<str>,
         join: JoinGroup,
@@ -103,43 +92,29 @@ impl ClassicGroup {
         let reason = "a new member joins";
         // A new member sends no heartbeats until its JoinGroup completes. This timer removes the member if
         // its client goes away in the meantime.
-        let join_deadline = context.deadline_in(context.config.new_member_join_timeout_ms.into());
-        context.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), join_deadline);
+        context.set_timer(self.timer(ClassicTimer::Session(member_id.clone())), NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.insert_member(Member::joining(member_id, join, from));
         self.rebalance(context, reason);
     }
 
     /// Handles the JoinGroup of a known member.
-    fn join_again(&mut self, context: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
+    fn join_again(&mut self, context: &mut DecisionContext<'_>, from: RequestToken, join: JoinGroup) {
         let member = &self.members[&join.member_id];
         let changed = member.protocols != join.protocols;
-        match self.state {
-            ClassicGroupState::PreparingRebalance => self.rejoin_with_changes(context, from, join),
-            // The member is retrying a JoinGroup whose response was lost.
-            ClassicGroupState::CompletingRebalance if !changed => {
-                self.answer_generation(context, from, &join.member_id)
-            }
-            ClassicGroupState::CompletingRebalance => self.rejoin_with_changes(context, from, join),
+        let id = join.member_id.clone();
+        let needs_generation = match self.state {
+            ClassicGroupState::PreparingRebalance => true,
+            // Without a change, the member is retrying a JoinGroup whose response was lost.
+            ClassicGroupState::CompletingRebalance => changed,
             // The leader joins again to trigger a rebalance, for example because the topic has new
             // partitions.
-            ClassicGroupState::Stable if changed || self.is_leader(&join.member_id) => {
-                self.rejoin_with_changes(context, from, join)
-            }
-            ClassicGroupState::Stable => self.answer_generation(context, from, &join.member_id),
-            ClassicGroupState::Empty => {
-                context.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_MEMBER_ID)
-            }
+            ClassicGroupState::Stable => changed || self.is_leader(&id),
+            ClassicGroupState::Empty => return context.refuse_join(from, &id, ErrorCode::UNKNOWN_MEMBER_ID),
+        };
+        if !needs_generation {
+            return self.answer_generation(context, from, &id);
         }
-    }
-
-    fn rejoin_with_changes(
-        &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        from: RequestToken,
-        join: JoinGroup,
-    ) {
-        let member_id = join.member_id.clone();
-        self.update_member(context, &member_id, from, join);
+        self.update_member(context, &id, from, join);
         self.rebalance(context, "a member joins again");
     }
 
@@ -147,7 +122,7 @@ impl ClassicGroup {
     /// pending, the older one fails.
     pub(super) fn update_member(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         id: &Arc<str>,
         from: RequestToken,
         join: JoinGroup,
@@ -169,7 +144,7 @@ impl ClassicGroup {
     /// Responds to a JoinGroup with the current generation.
     pub(super) fn answer_generation(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         to: RequestToken,
         member_id: &Arc<str>,
     ) {

@@ -15,7 +15,7 @@ impl ClassicGroup {
     }
 
     /// Starts a rebalance without these members.
-    pub(crate) fn rebalance_without(&mut self, context: &mut DecisionContext<'_, '_>, members: &[Arc<str>]) {
+    pub(crate) fn rebalance_without(&mut self, context: &mut DecisionContext<'_>, members: &[Arc<str>]) {
         for member_id in members {
             self.remove_member(context, member_id);
         }
@@ -23,7 +23,7 @@ impl ClassicGroup {
     }
 
     /// Starts the session timers of all members, and the timer of the current rebalance phase.
-    pub(crate) fn start_timers(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_timers(&self, context: &mut DecisionContext<'_>) {
         for member_id in self.members.keys() {
             self.restart_session(context, member_id);
         }
@@ -34,7 +34,7 @@ impl ClassicGroup {
             }
             _ => return,
         };
-        context.timers.set(self.timer(phase), context.deadline_in(self.rebalance_timeout_ms()));
+        context.set_timer(self.timer(phase), self.rebalance_timeout_ms());
     }
 
     pub(crate) fn cancel_timers(&self, timers: &mut TimerQueue<Timer>) {
@@ -47,7 +47,7 @@ impl ClassicGroup {
 
     /// Cancels all timers, and fails pending requests with `REBALANCE_IN_PROGRESS` so that their members
     /// rejoin.
-    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn stop(&mut self, context: &mut DecisionContext<'_>) {
         self.cancel_timers(context.timers);
         self.pending_member_ids.clear();
         self.joining = 0;
@@ -62,7 +62,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ClassicTimer) {
+    pub(crate) fn on_timer(&mut self, context: &mut DecisionContext<'_>, timer: &ClassicTimer) {
         match timer {
             ClassicTimer::Session(member_id) => self.on_session_timeout(context, member_id),
             ClassicTimer::Join => self.on_join_timeout(context),

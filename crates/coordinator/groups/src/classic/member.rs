@@ -31,7 +31,7 @@ pub struct Member {
     /// The pending SyncGroup request.
     pub(super) sync: Option<RequestToken>,
     /// True until the member's first JoinGroup completes. That request fails after
-    /// `new_member_join_timeout_ms`.
+    /// five minutes.
     pub(super) is_new: bool,
 }
 

@@ -34,7 +34,7 @@ use ottla_types::{CollectTree, ErrorCode};
 
 use crate::{
     ClassicGroupState, ClassicTimer, DescribedGroup, DescribedMember, GroupSnapshot, JoinedMember,
-    MemberSnapshot, Protocol, Timer,
+    MemberSnapshot, Protocol, Record, Timer, counts::adjust_count,
 };
 use rebalance::InitialDelay;
 use static_members::ReplacedStaticMember;
@@ -45,7 +45,7 @@ pub use member::Member;
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// A group without its offsets.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: ClassicGroupState,
@@ -62,7 +62,7 @@ pub(crate) struct ClassicGroup {
     /// Instance id to member id (KIP-345).
     static_members: HashMap<Arc<str>, Arc<str>>,
     /// Number of members that support each protocol.
-    protocol_support: HashMap<Arc<str>, usize>,
+    protocol_support: BTreeMap<Arc<str>, usize>,
     /// Number of members that wait for the end of the join phase.
     joining: usize,
     /// Member ids that were handed out and not used yet (KIP-394).
@@ -83,26 +83,7 @@ pub(crate) struct ClassicGroup {
 impl ClassicGroup {
     /// Returns a group without members.
     pub(crate) fn new(id: Arc<str>) -> Self {
-        Self {
-            id,
-            state: ClassicGroupState::Empty,
-            previous_state: ClassicGroupState::Empty,
-            state_since_ms: None,
-            generation: 0,
-            protocol_type: None,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: HashMap::new(),
-            protocol_support: HashMap::new(),
-            joining: 0,
-            pending_member_ids: BTreeSet::new(),
-            pending_syncs: BTreeSet::new(),
-            initial_delay: None,
-            replaced: None,
-            subscribed: None,
-            is_converted: false,
-        }
+        Self { id, ..Self::default() }
     }
 
     /// Returns a group from its record: stable if it has members, else empty.
@@ -149,8 +130,25 @@ impl ClassicGroup {
     }
 
     /// True if the log has a record of the group. A group that only has offsets has none.
-    pub(crate) fn has_record(&self) -> bool {
+    pub(crate) fn has_records(&self) -> bool {
         self.state_since_ms.is_some() || self.protocol_type.is_some() || self.generation != 0
+    }
+
+    /// Returns the group's record, if it has one.
+    pub(crate) fn records(&self) -> Vec<Record> {
+        self.has_records().then(|| self.record()).into_iter().collect()
+    }
+
+    fn record(&self) -> Record {
+        Record::Group { group: self.id.clone(), value: self.snapshot() }
+    }
+
+    pub(crate) fn tombstones(&self) -> Vec<Record> {
+        vec![Record::GroupTombstone { group: self.id.clone() }]
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state == ClassicGroupState::Empty
     }
 
     fn timer(&self, timer: ClassicTimer) -> Timer {
@@ -167,9 +165,7 @@ impl ClassicGroup {
 
     /// True if the group has no members, and no handed-out member ids.
     pub(crate) fn is_unused(&self) -> bool {
-        self.state == ClassicGroupState::Empty
-            && self.members.is_empty()
-            && self.pending_member_ids.is_empty()
+        self.is_empty() && self.members.is_empty() && self.pending_member_ids.is_empty()
     }
 
     /// True if the members are consumers, so that the coordinator can read their subscriptions.
@@ -229,20 +225,18 @@ impl ClassicGroup {
         if self.state == ClassicGroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let everyone = self.members.len();
-        self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols
-                .iter()
-                .any(|protocol| self.protocol_support.get(&protocol.name).copied().unwrap_or(0) == everyone)
+        self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(|it| self.is_common(it))
+    }
+
+    /// True if all members support the protocol.
+    fn is_common(&self, protocol: &Protocol) -> bool {
+        self.protocol_support.get(&protocol.name).copied().unwrap_or(0) == self.members.len()
     }
 
     /// Returns the protocol that most members prefer among those that all support. A tie goes to the first
     /// name in sorted order.
     fn choose_protocol(&self) -> Option<Arc<str>> {
-        let everyone = self.members.len();
-        let common = |protocol: &&Protocol| {
-            self.protocol_support.get(&protocol.name).copied().unwrap_or(0) == everyone
-        };
+        let common = |protocol: &&Protocol| self.is_common(protocol);
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for vote in self.members.values().filter_map(|member| member.protocols.iter().find(common)) {
             *votes.entry(&vote.name).or_default() += 1;
@@ -288,11 +282,7 @@ impl ClassicGroup {
     fn update_protocol_support(&mut self, protocols: &[Protocol], is_added: bool) {
         let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_tree();
         for name in distinct {
-            let count = self.protocol_support.entry(name.clone()).or_default();
-            *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
-            if *count == 0 {
-                self.protocol_support.remove(name);
-            }
+            adjust_count(&mut self.protocol_support, name, is_added);
         }
     }
 

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::ClassicGroup;
-use crate::{ClassicGroupState, ClassicTimer, GroupResponse, Record, turn::DecisionContext};
+use crate::{ClassicGroupState, ClassicTimer, turn::DecisionContext};
 
 /// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay is
 /// extended by another round as long as new members keep joining, up to the rebalance timeout.
@@ -23,18 +22,16 @@ pub(super) struct InitialDelay {
 
 impl ClassicGroup {
     /// Starts a rebalance after a change that needs a new generation.
-    pub(super) fn rebalance(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
+    pub(super) fn rebalance(&mut self, context: &mut DecisionContext<'_>, reason: &str) {
         match self.state {
             ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
-            ClassicGroupState::Empty | ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
-                self.prepare_rebalance(context, reason)
-            }
+            _ => self.prepare_rebalance(context, reason),
         }
     }
 
     /// Starts the join phase.
-    pub(super) fn prepare_rebalance(&mut self, context: &mut DecisionContext<'_, '_>, reason: &str) {
-        context.log_lines.push(format!(
+    pub(super) fn prepare_rebalance(&mut self, context: &mut DecisionContext<'_>, reason: &str) {
+        context.log(format!(
             "Preparing to rebalance group {} in state {} with old generation {} (reason: {reason})",
             self.id,
             self.state.name(),
@@ -51,7 +48,7 @@ impl ClassicGroup {
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             self.initial_delay =
                 Some(InitialDelay { round_ms: delay_ms, remaining_ms, member_joined: false });
-            context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(delay_ms));
+            context.set_timer(self.timer(ClassicTimer::Join), delay_ms);
         } else if self.all_have_joined() || self.members.is_empty() {
             // A group without members does not wait for clients that only got a member id.
             self.complete_join(context);
@@ -62,7 +59,7 @@ impl ClassicGroup {
 
     /// Ends the join phase when all known members have joined. The initial delay of an empty group is not cut
     /// short.
-    pub(super) fn complete_join_if_all_joined(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(super) fn complete_join_if_all_joined(&mut self, context: &mut DecisionContext<'_>) {
         if self.state == ClassicGroupState::PreparingRebalance
             && self.initial_delay.is_none()
             && self.all_have_joined()
@@ -72,7 +69,7 @@ impl ClassicGroup {
     }
 
     /// Handles the timeout of the join phase.
-    pub(crate) fn on_join_timeout(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_join_timeout(&mut self, context: &mut DecisionContext<'_>) {
         if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
@@ -84,18 +81,18 @@ impl ClassicGroup {
             delay.remaining_ms = (delay.remaining_ms - delay.round_ms).max(0);
             delay.round_ms = next_ms;
             delay.member_joined = false;
-            context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(next_ms));
+            context.set_timer(self.timer(ClassicTimer::Join), next_ms);
             return;
         }
         self.complete_join(context);
     }
 
-    fn wait_for_joins(&mut self, context: &mut DecisionContext<'_, '_>) {
-        context.timers.set(self.timer(ClassicTimer::Join), context.deadline_in(self.rebalance_timeout_ms()));
+    fn wait_for_joins(&mut self, context: &mut DecisionContext<'_>) {
+        context.set_timer(self.timer(ClassicTimer::Join), self.rebalance_timeout_ms());
     }
 
     /// Ends the join phase with a new generation. Removes members that have not joined, except static ones.
-    fn complete_join(&mut self, context: &mut DecisionContext<'_, '_>) {
+    fn complete_join(&mut self, context: &mut DecisionContext<'_>) {
         context.timers.cancel(&self.timer(ClassicTimer::Join));
         self.initial_delay = None;
         self.remove_absent_members(context);
@@ -111,25 +108,21 @@ impl ClassicGroup {
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
             self.enter_state(ClassicGroupState::Empty, context.wall_ms());
-            context
-                .log_lines
-                .push(format!("Group {} with generation {} is now empty", self.id, self.generation));
-            context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+            context.log(format!("Group {} with generation {} is now empty", self.id, self.generation));
+            context.records.push(self.record());
             return;
         }
         self.enter_state(ClassicGroupState::CompletingRebalance, context.wall_ms());
         let id = &self.id;
         let generation = self.generation;
         let members = self.members.len();
-        context
-            .log_lines
-            .push(format!("Stabilized group {id} generation {generation} with {members} members"));
+        context.log(format!("Stabilized group {id} generation {generation} with {members} members"));
         self.answer_joins(context);
-        context.timers.set(self.timer(ClassicTimer::Sync), context.deadline_in(self.rebalance_timeout_ms()));
+        context.set_timer(self.timer(ClassicTimer::Sync), self.rebalance_timeout_ms());
     }
 
     /// Removes the dynamic members that have not rejoined.
-    fn remove_absent_members(&mut self, context: &mut DecisionContext<'_, '_>) {
+    fn remove_absent_members(&mut self, context: &mut DecisionContext<'_>) {
         let absent = |member: &&super::Member| member.join.is_none() && !member.is_static();
         let absent: Vec<Arc<str>> =
             self.members.values().filter(absent).map(|member| member.id.clone()).collect();
@@ -150,7 +143,7 @@ impl ClassicGroup {
 
     /// Responds to all pending JoinGroup requests, restarts the sessions, and expects a SyncGroup from each
     /// member.
-    fn answer_joins(&mut self, context: &mut DecisionContext<'_, '_>) {
+    fn answer_joins(&mut self, context: &mut DecisionContext<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while joins are answered");
@@ -165,33 +158,20 @@ impl ClassicGroup {
     }
 
     /// Removes a member with its timer, and fails its waiting requests.
-    pub(super) fn remove_member(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(super) fn remove_member(&mut self, context: &mut DecisionContext<'_>, member_id: &Arc<str>) {
         context.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
         let Some(member) = self.take_member(member_id) else { return };
-        self.fail_requests(context, member.join, member.sync);
-    }
-
-    /// Fails the pending requests of a removed member with `UNKNOWN_MEMBER_ID`, so that it rejoins without a
-    /// member id.
-    fn fail_requests(
-        &self,
-        context: &mut DecisionContext<'_, '_>,
-        join: Option<RequestToken>,
-        sync: Option<RequestToken>,
-    ) {
-        if let Some(waiting) = join {
+        // This error makes the client rejoin without a member id.
+        if let Some(waiting) = member.join {
             context.refuse_join(waiting, &Arc::from(""), ErrorCode::UNKNOWN_MEMBER_ID);
         }
-        if let Some(waiting) = sync {
-            context.respond(
-                waiting,
-                GroupResponse::Sync(crate::SyncResult::refusal(ErrorCode::UNKNOWN_MEMBER_ID)),
-            );
+        if let Some(waiting) = member.sync {
+            context.refuse_sync(waiting, ErrorCode::UNKNOWN_MEMBER_ID);
         }
     }
 
     /// Starts a rebalance if a loaded group is larger than `group.max.size`.
-    pub(crate) fn shrink_if_too_large(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn shrink_if_too_large(&mut self, context: &mut DecisionContext<'_>) {
         if self.members.len() > context.config.max_size {
             self.rebalance(context, "the group is larger than group.max.size");
         }

@@ -14,7 +14,7 @@ impl ClassicGroup {
     /// Handles a heartbeat. The returned code tells the member whether it must rejoin.
     pub(crate) fn heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: &Heartbeat,
     ) -> ErrorCode {
         if let Err(error) = self.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_ref()) {
@@ -32,20 +32,18 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(super) fn restart_session(&self, context: &mut DecisionContext<'_>, member_id: &Arc<str>) {
         let session_ms = i64::from(self.members[member_id].session_timeout_ms);
-        context
-            .timers
-            .set(self.timer(ClassicTimer::Session(member_id.clone())), context.deadline_in(session_ms));
+        context.set_timer(self.timer(ClassicTimer::Session(member_id.clone())), session_ms);
     }
 
     /// Removes a member whose session timed out, or a handed-out id that was not used.
-    pub(crate) fn on_session_timeout(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
+    pub(crate) fn on_session_timeout(&mut self, context: &mut DecisionContext<'_>, member_id: &Arc<str>) {
         if self.pending_member_ids.remove(member_id) {
             return self.complete_join_if_all_joined(context);
         }
         if self.members.get(member_id).is_some_and(|member| !member.may_skip_heartbeats()) {
-            context.log_lines.push(format!(
+            context.log(format!(
                 "Member {member_id} in group {} has failed, removing it from the group",
                 self.id
             ));
@@ -57,18 +55,14 @@ impl ClassicGroup {
     /// Removes members that leave, or static members that an operator names by instance id.
     pub(crate) fn leave(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         members: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
-        let mut left = Vec::with_capacity(members.len());
-        for leaving in members {
-            let error = self.leave_one(context, &leaving);
-            left.push(LeftMember {
-                member_id: leaving.member_id,
-                group_instance_id: leaving.group_instance_id,
-                error,
-            });
-        }
+        let leave = |leaving: LeavingMember| LeftMember {
+            error: self.leave_one(context, &leaving),
+            ..LeftMember::unknown(leaving)
+        };
+        let left: Vec<LeftMember> = members.into_iter().map(leave).collect();
         if left.iter().any(|member| member.error == ErrorCode::NONE) {
             self.rebalance_after_leave(context);
         }
@@ -76,7 +70,7 @@ impl ClassicGroup {
     }
 
     /// Removes one member or pending member id, without starting a rebalance.
-    fn leave_one(&mut self, context: &mut DecisionContext<'_, '_>, leaving: &LeavingMember) -> ErrorCode {
+    fn leave_one(&mut self, context: &mut DecisionContext<'_>, leaving: &LeavingMember) -> ErrorCode {
         let member_id = if leaving.member_id.is_empty() {
             let known =
                 leaving.group_instance_id.as_ref().and_then(|instance| self.static_members.get(instance));
@@ -94,13 +88,9 @@ impl ClassicGroup {
         ErrorCode::NONE
     }
 
-    fn rebalance_after_leave(&mut self, context: &mut DecisionContext<'_, '_>) {
-        match self.state {
-            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                self.prepare_rebalance(context, "a member left")
-            }
-            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(context),
-            ClassicGroupState::Empty => {}
+    fn rebalance_after_leave(&mut self, context: &mut DecisionContext<'_>) {
+        if self.state != ClassicGroupState::Empty {
+            self.rebalance(context, "a member left");
         }
     }
 
@@ -132,7 +122,7 @@ impl ClassicGroup {
     /// Restarts the session of a member that commits, as a heartbeat does.
     pub(crate) fn restart_session_after_commit(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member_id: &Arc<str>,
     ) {
         if matches!(self.state, ClassicGroupState::Stable | ClassicGroupState::PreparingRebalance)

@@ -11,7 +11,7 @@ use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, Member};
-use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, Record, turn::DecisionContext};
+use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, turn::DecisionContext};
 
 /// The previous state of a replaced static member. It is restored if the log refuses the record with the new
 /// member id.
@@ -27,14 +27,19 @@ impl ClassicGroup {
     /// Replaces the member `old_id` by `new_id`, which has the same instance id.
     pub(super) fn replace_static(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         old_id: &Arc<str>,
         new_id: Arc<str>,
         join: JoinGroup,
     ) {
         let previous_leader = self.leader();
-        let replaced = self.capture_for_rollback(old_id, &new_id);
+        let replaced = self.members.get(old_id).map(|member| ReplacedStaticMember {
+            member: member.clone(),
+            was_leader: self.is_leader(old_id),
+            had_to_sync: self.pending_syncs.contains(old_id),
+            new_id: new_id.clone(),
+        });
         let may_skip = join.supports_skipping_assignment;
         self.rename_static(context, old_id, &new_id);
         self.update_member(context, &new_id, from, join);
@@ -64,7 +69,7 @@ impl ClassicGroup {
     /// affected.
     fn resume_static(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         new_id: &Arc<str>,
         previous_leader: &Arc<str>,
@@ -82,18 +87,8 @@ impl ClassicGroup {
             response.skip_assignment = true;
             response.members = self.members_for_leader();
         }
-        context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+        context.records.push(self.record());
         context.respond(from, GroupResponse::Join(response));
-    }
-
-    /// Captures the state of the member `old_id`, for a rollback.
-    fn capture_for_rollback(&self, old_id: &Arc<str>, new_id: &Arc<str>) -> Option<ReplacedStaticMember> {
-        Some(ReplacedStaticMember {
-            member: self.members.get(old_id)?.clone(),
-            was_leader: self.is_leader(old_id),
-            had_to_sync: self.pending_syncs.contains(old_id),
-            new_id: new_id.clone(),
-        })
     }
 
     /// Called when the log has accepted the group's record. Drops the previous state of a replaced static
@@ -104,7 +99,7 @@ impl ClassicGroup {
 
     /// Undoes the change whose record the log refused: restores the old state of a replaced static member, or
     /// cancels the new generation.
-    pub(crate) fn on_record_refused(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_record_refused(&mut self, context: &mut DecisionContext<'_>) {
         match self.replaced.take() {
             Some(former) => self.restore_replaced(context, former),
             None => self.cancel_generation(context),
@@ -112,7 +107,7 @@ impl ClassicGroup {
     }
 
     /// Removes the member with the new id, and puts the replaced member back.
-    fn restore_replaced(&mut self, context: &mut DecisionContext<'_, '_>, former: ReplacedStaticMember) {
+    fn restore_replaced(&mut self, context: &mut DecisionContext<'_>, former: ReplacedStaticMember) {
         let id = former.member.id.clone();
         // The error response must not contain the new member id, which no longer exists.
         for (_, response) in &mut context.responses {
@@ -136,7 +131,7 @@ impl ClassicGroup {
 
     /// Gives a static member its new member id. Pending requests with the old id fail with
     /// `FENCED_INSTANCE_ID`.
-    fn rename_static(&mut self, context: &mut DecisionContext<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
+    fn rename_static(&mut self, context: &mut DecisionContext<'_>, old_id: &Arc<str>, new_id: &Arc<str>) {
         let was_leader = self.is_leader(old_id);
         let mut member = self.take_member(old_id).expect("an instance id stands for a member");
         context.timers.cancel(&self.timer(ClassicTimer::Session(old_id.clone())));

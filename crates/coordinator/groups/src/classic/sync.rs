@@ -7,18 +7,11 @@ use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::ClassicGroup;
-use crate::{
-    ClassicGroupState, ClassicTimer, GroupResponse, Record, SyncGroup, SyncResult, turn::DecisionContext,
-};
+use crate::{ClassicGroupState, ClassicTimer, GroupResponse, SyncGroup, SyncResult, turn::DecisionContext};
 
 impl ClassicGroup {
     /// Handles a SyncGroup. The leader's request carries the assignments of all members.
-    pub(crate) fn sync(
-        &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        from: RequestToken,
-        sync: SyncGroup,
-    ) {
+    pub(crate) fn sync(&mut self, context: &mut DecisionContext<'_>, from: RequestToken, sync: SyncGroup) {
         if let Err(error) = self.validate_sync(&sync) {
             return context.refuse_sync(from, error);
         }
@@ -70,31 +63,35 @@ impl ClassicGroup {
 
     /// Makes the group stable with the leader's assignments, writes the group's record, and completes all
     /// pending SyncGroup requests. Members without an assignment get an empty one.
-    fn stabilize(&mut self, context: &mut DecisionContext<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
+    fn stabilize(&mut self, context: &mut DecisionContext<'_>, assignments: Vec<(Arc<str>, Bytes)>) {
         let mut assignments: HashMap<Arc<str>, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
         }
-        context.log_lines.push(format!(
+        context.log(format!(
             "Assignment received from leader {} for group {} for generation {}; the group has {} members",
             self.leader(),
             self.id,
             self.generation,
             self.members.len()
         ));
-        context.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
+        context.records.push(self.record());
         self.enter_state(ClassicGroupState::Stable, context.wall_ms());
-        let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
-        for id in ids {
-            let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
-            if let Some(waiting) = member.sync.take() {
-                self.answer_assignment(context, waiting, &id);
-                self.restart_session(context, &id);
-            }
+        for (id, waiting) in self.take_syncs() {
+            self.answer_assignment(context, waiting, &id);
+            self.restart_session(context, &id);
         }
     }
 
-    fn answer_assignment(&self, context: &mut DecisionContext<'_, '_>, to: RequestToken, member_id: &str) {
+    /// Takes the pending SyncGroup requests, each with its member id.
+    fn take_syncs(&mut self) -> Vec<(Arc<str>, RequestToken)> {
+        self.members
+            .values_mut()
+            .filter_map(|member| Some((member.id.clone(), member.sync.take()?)))
+            .collect()
+    }
+
+    fn answer_assignment(&self, context: &mut DecisionContext<'_>, to: RequestToken, member_id: &str) {
         let response = SyncResult {
             error: ErrorCode::NONE,
             protocol_type: self.protocol_type.clone(),
@@ -104,7 +101,7 @@ impl ClassicGroup {
         context.respond(to, GroupResponse::Sync(response));
     }
 
-    fn mark_synced(&mut self, context: &mut DecisionContext<'_, '_>, member_id: &str) {
+    fn mark_synced(&mut self, context: &mut DecisionContext<'_>, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
             context.timers.cancel(&self.timer(ClassicTimer::Sync));
@@ -112,21 +109,17 @@ impl ClassicGroup {
     }
 
     /// Cancels the sync phase: clears all assignments and fails the waiting requests.
-    pub(super) fn fail_syncs(&mut self, context: &mut DecisionContext<'_, '_>, error: ErrorCode) {
-        let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
-        for id in ids {
-            let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
-            member.assignment = Bytes::new();
-            if let Some(waiting) = member.sync.take() {
-                context.refuse_sync(waiting, error);
-                self.restart_session(context, &id);
-            }
+    pub(super) fn fail_syncs(&mut self, context: &mut DecisionContext<'_>, error: ErrorCode) {
+        self.members.values_mut().for_each(|member| member.assignment = Bytes::new());
+        for (id, waiting) in self.take_syncs() {
+            context.refuse_sync(waiting, error);
+            self.restart_session(context, &id);
         }
     }
 
     /// Handles the timeout of the sync phase: removes the members that have not sent SyncGroup, and starts a
     /// rebalance.
-    pub(crate) fn on_sync_timeout(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn on_sync_timeout(&mut self, context: &mut DecisionContext<'_>) {
         if !matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable)
             || self.pending_syncs.is_empty()
         {
@@ -139,7 +132,7 @@ impl ClassicGroup {
     }
 
     /// Cancels a generation whose record the log refused. All members must join again.
-    pub(super) fn cancel_generation(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(super) fn cancel_generation(&mut self, context: &mut DecisionContext<'_>) {
         if self.state == ClassicGroupState::Stable {
             for member in self.members.values_mut() {
                 member.assignment = Bytes::new();

@@ -58,7 +58,7 @@ impl ConsumerGroup {
     /// not wait for other members.
     pub(crate) fn classic_join(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         join: JoinGroup,
         subscription: &ClassicSubscription,
     ) -> Result<JoinResult, ApiError> {
@@ -111,7 +111,7 @@ impl ConsumerGroup {
     /// Handles the SyncGroup of a classic member.
     pub(crate) fn classic_sync(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         sync: SyncGroup,
     ) -> Result<SyncResult, ErrorCode> {
         let SyncGroup { member_id: id, protocol_type, protocol_name, .. } = sync;
@@ -145,7 +145,7 @@ impl ConsumerGroup {
     /// Handles the heartbeat of a classic member.
     pub(crate) fn classic_heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: &Heartbeat,
     ) -> ErrorCode {
         let id = &heartbeat.member_id;

@@ -42,10 +42,10 @@ impl ConsumerHeartbeat {
         } else if self.topics.as_deref().is_some_and(is_too_large) {
             return invalid("SubscribedTopicNames is larger than 1 MiB. Use a regular expression.");
         }
-        let names = || config.consumer.assignors.iter().map(|assignor| assignor.name());
-        match self.assignor.as_deref().filter(|requested| names().all(|name| name != *requested)) {
+        let names = &config.consumer.assignors;
+        match self.assignor.as_deref().filter(|requested| names.iter().all(|name| name != requested)) {
             Some(requested) => {
-                let names = names().collect::<Vec<_>>().join(", ");
+                let names = names.join(", ");
                 let message =
                     format!("ServerAssignor {requested} is not supported. Supported assignors: {names}.");
                 Err(ApiError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
@@ -67,7 +67,7 @@ impl ConsumerGroup {
     /// Handles the heartbeat of a member that joins or stays. A member without an id is given a random one.
     pub(crate) fn heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         mut heartbeat: ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatResult, ApiError> {
         if heartbeat.member.member_id.is_empty() {
@@ -106,7 +106,7 @@ impl ConsumerGroup {
     /// changed. Returns true if the subscription has changed.
     pub(super) fn subscribe(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
         change: impl FnOnce(&mut Subscription),
     ) -> bool {
@@ -137,7 +137,7 @@ impl ConsumerGroup {
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed.
-    pub(super) fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
+    pub(super) fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_>, needs_epoch: bool) {
         let version = Some(context.cluster.topics_version);
         // Avoid computing the hash if no topic has changed since the last call.
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {

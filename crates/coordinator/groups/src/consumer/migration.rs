@@ -40,13 +40,13 @@ impl ConsumerGroup {
     /// - All remaining members are classic.
     pub(crate) fn may_downgrade_without(
         &self,
-        context: &DecisionContext<'_, '_>,
+        context: &DecisionContext<'_>,
         leaving: &[Arc<str>],
         added: usize,
     ) -> bool {
         let is_classic =
             |id: &Arc<str>| self.member_metadata.get(id).is_some_and(|it| it.details.classic.is_some());
-        context.config.consumer.migration_policy.downgrade
+        context.config.consumer.allows_downgrade
             && !self.type_state.skips_downgrade
             && (added == 0 || !leaving.iter().all(is_classic))
             && if added == 0 {
@@ -98,13 +98,13 @@ pub(crate) fn downgraded(
 /// Converts a classic group and its members to a consumer group. The error says why that is not possible.
 pub(crate) fn upgraded(
     classic: &ClassicGroup,
-    context: &mut DecisionContext<'_, '_>,
+    context: &mut DecisionContext<'_>,
 ) -> Result<ConsumerGroup, &'static str> {
-    if !context.config.consumer.migration_policy.upgrade {
+    if !context.config.consumer.allows_upgrade {
         return Err("online upgrade is disabled");
     } else if !classic.has_consumers() {
         return Err("the group does not use the consumer embedded protocol");
-    } else if classic.members.len() > context.config.consumer.modern.max_size {
+    } else if classic.members.len() > context.config.consumer.modern.max_size.unsigned_abs() as usize {
         return Err("the group size exceeds the consumer group maximum size");
     }
     let members =

@@ -49,7 +49,7 @@ impl RegexRefresh {
 
 impl ConsumerGroup {
     /// Writes tombstones for the resolved expressions that no member subscribes to any more.
-    pub(super) fn drop_unused_regexes(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(super) fn drop_unused_regexes(&mut self, context: &mut DecisionContext<'_>) {
         let unused =
             self.type_state.resolved.keys().filter(|regex| !self.type_state.regexes.contains_key(*regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
@@ -61,7 +61,7 @@ impl ConsumerGroup {
     /// topics are filtered by the permissions of the member whose heartbeat starts the work.
     pub(super) fn resolve_regexes(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         may_describe: Option<&TopicFilter>,
     ) {
         let state = &mut self.type_state;
@@ -108,7 +108,7 @@ impl ConsumerGroup {
     }
 
     /// Writes records for the expressions that are new or whose topics have changed.
-    pub(crate) fn resolved(&mut self, context: &mut DecisionContext<'_, '_>, resolved: ResolvedRegexes) {
+    pub(crate) fn resolved(&mut self, context: &mut DecisionContext<'_>, resolved: ResolvedRegexes) {
         if self.type_state.refresh.job.take_if(|job| *job == resolved.job).is_none() {
             return;
         }

@@ -12,7 +12,7 @@ use crate::{OffsetDeleteTopic, Record, turn::DecisionContext};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
-    pub(crate) fn delete(&self, context: &mut DecisionContext<'_, '_>) -> ErrorCode {
+    pub(crate) fn delete(&self, context: &mut DecisionContext<'_>) -> ErrorCode {
         if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
         }
@@ -21,7 +21,7 @@ impl Group {
         for (topic, partition) in self.offsets.stored_partitions() {
             self.delete_offset(context, &topic, partition);
         }
-        context.log_lines.push(format!(
+        context.log(format!(
             "The following groups were deleted: {id}. A total of {} offsets were removed.",
             context.records.len() - records_before
         ));
@@ -36,7 +36,7 @@ impl Group {
     /// `GROUP_ID_NOT_FOUND` for a share group.
     pub(crate) fn delete_offsets(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         topics: &[OffsetDeleteTopic],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         match &self.members {
@@ -68,7 +68,7 @@ impl Group {
 
     /// Deletes the offsets of deleted topics, but keeps offsets for a newer topic of the same name. `ids`
     /// maps the names of the deleted topics to their ids.
-    pub(crate) fn delete_topics(&self, context: &mut DecisionContext<'_, '_>, ids: &HashMap<&str, TopicId>) {
+    pub(crate) fn delete_topics(&self, context: &mut DecisionContext<'_>, ids: &HashMap<&str, TopicId>) {
         let records_before = context.records.len();
         for topic in self.offsets.topic_names() {
             let Some(id) = ids.get(&**topic) else { continue };
@@ -79,14 +79,14 @@ impl Group {
         self.check_soon_if_deleted(context, records_before);
     }
 
-    fn delete_offset(&self, context: &mut DecisionContext<'_, '_>, topic: &Arc<str>, partition: i32) {
+    pub(super) fn delete_offset(&self, context: &mut DecisionContext<'_>, topic: &Arc<str>, partition: i32) {
         let group = self.id.clone();
         let topic = topic.clone();
         context.records.push(Record::OffsetTombstone { group, topic, partition });
     }
 
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
-    fn check_soon_if_deleted(&self, context: &mut DecisionContext<'_, '_>, records_before: usize) {
+    fn check_soon_if_deleted(&self, context: &mut DecisionContext<'_>, records_before: usize) {
         if context.records.len() > records_before {
             context.check_expiry_within(&self.id, 0);
         }

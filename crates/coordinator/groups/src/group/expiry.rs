@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{Group, GroupMembership};
-use crate::{ClassicGroupState, CommittedOffset, Record, Timer, turn::DecisionContext};
+use crate::{ClassicGroupState, CommittedOffset, Timer, turn::DecisionContext};
 
 /// The point in time from which an offset's retention is measured.
 enum RetentionStart<'a> {
@@ -75,7 +75,7 @@ impl Group {
     }
 
     /// Reschedules the next expiry check, or cancels it if nothing can expire.
-    pub(crate) fn schedule_expiry(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn schedule_expiry(&self, context: &mut DecisionContext<'_>) {
         let timer = Timer::Expiry(self.id.clone());
         let retention_ms = context.config.offsets_retention_ms;
         let retention_start = retention_start_of(&self.members);
@@ -97,7 +97,7 @@ impl Group {
 
     /// Deletes expired offsets. The wall clock may have changed since the timer was set, so each offset is
     /// compared again.
-    pub(crate) fn expire(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn expire(&self, context: &mut DecisionContext<'_>) {
         let now = context.earliest_ms();
         let retention_start = retention_start_of(&self.members);
         let retention_ms = context.config.offsets_retention_ms;
@@ -107,9 +107,7 @@ impl Group {
                 expires_at(&retention_start, topic, offset, retention_ms).is_some_and(|at| at <= now);
             // An offset is kept while an open transaction may replace it.
             if expired && !self.offsets.is_unstable(topic, partition) {
-                let group = self.id.clone();
-                let topic = topic.clone();
-                context.records.push(Record::OffsetTombstone { group, topic, partition });
+                self.delete_offset(context, topic, partition);
             } else {
                 has_remaining_offsets = true;
             }

@@ -31,20 +31,20 @@ use crate::{
 
 impl Group {
     /// Turns a classic group with members into a consumer group. Does nothing for other types.
-    pub(crate) fn upgrade(&mut self, context: &mut DecisionContext<'_, '_>) -> Result<(), ApiError> {
+    pub(crate) fn upgrade(&mut self, context: &mut DecisionContext<'_>) -> Result<(), ApiError> {
         let GroupMembership::Classic(classic) = &self.members else { return Ok(()) };
         let group = upgraded(classic, context).map_err(|reason| {
             let message =
                 format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
             ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
-        context.log_lines.push(format!("Upgrading classic group {} to a consumer group", self.id));
+        context.log(format!("Upgrading classic group {} to a consumer group", self.id));
         self.change_type(context, GroupMembership::Consumer(Box::new(group)));
         Ok(())
     }
 
     /// Removes the members that are overdue after a timer has expired, which may downgrade the group.
-    pub(crate) fn on_consumer_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_consumer_timer(&mut self, context: &mut DecisionContext<'_>, timer: &ModernTimer) {
         if let GroupMembership::Consumer(group) = &self.members
             && let Some((ids, reason)) = group.overdue_members(context, timer)
         {
@@ -56,7 +56,7 @@ impl Group {
     /// a classic group.
     pub(crate) fn remove_consumers(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         ids: &[Arc<str>],
         reason: &str,
     ) {
@@ -82,30 +82,11 @@ impl Group {
         }
     }
 
-    /// Downgrades the group for a static classic member that replaces the last member of the consumer
-    /// protocol, and lets it join. `is_settled` is true if all members own their target assignment and the
-    /// subscribed topics stay the same, in which case no rebalance is needed.
-    fn downgrade_for_static_member(
-        &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        from: RequestToken,
-        join: JoinGroup,
-        protocol: &Arc<str>,
-        is_settled: bool,
-    ) {
-        let Some(classic) = self.downgrade(context, protocol) else { return };
-        classic.join(context, from, join);
-        // Rebalance, because nothing else would bring the assignment up to date (KAFKA-20273).
-        if !is_settled {
-            classic.rebalance_without(context, &[]);
-        }
-    }
-
     /// Replaces the consumer group by a stable classic group with the same members, and returns that group.
     /// The group epoch becomes its generation.
     fn downgrade(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         protocol: &Arc<str>,
     ) -> Option<&mut ClassicGroup> {
         let GroupMembership::Consumer(group) = &mut self.members else { return None };
@@ -114,40 +95,34 @@ impl Group {
         group.type_state.skips_downgrade = true;
         let members = group.members();
         let session_ms = group.session_timeout_ms(context);
+        let leader = members.iter().find(|member| member.metadata.details.classic.is_some());
+        let image = &context.cluster.image;
         let snapshot = GroupSnapshot {
             protocol_type: CONSUMER.into(),
             generation: group.group_epoch(),
             protocol: Some(protocol.clone()),
-            leader: members
-                .iter()
-                .find(|member| member.metadata.details.classic.is_some())
-                .map(|member| member.id.clone()),
+            leader: leader.map(|member| member.id.clone()),
             state_since_ms: Some(context.wall_ms()),
-            members: members
-                .iter()
-                .map(|member| downgraded(member, protocol, session_ms, &context.cluster.image))
-                .collect(),
+            members: members.iter().map(|member| downgraded(member, protocol, session_ms, image)).collect(),
         };
-        context.log_lines.push(format!("Downgrading consumer group {} to a classic group", self.id));
-        self.change_type(
-            context,
-            GroupMembership::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
-        );
+        context.log(format!("Downgrading consumer group {} to a classic group", self.id));
+        let classic = ClassicGroup::converted(self.id.clone(), &snapshot);
+        self.change_type(context, GroupMembership::Classic(Box::new(classic)));
         if let GroupMembership::Classic(classic) = &mut self.members { Some(classic) } else { None }
     }
 
     /// Handles a JoinGroup for a consumer group with members.
     pub(crate) fn join_consumer_group(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         join: JoinGroup,
     ) -> Result<(), ApiError> {
         let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         let GroupMembership::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
         group.check_no_expulsion(context)?;
-        let policy = context.config.consumer.migration_policy;
-        if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
+        let policy = &context.config.consumer;
+        if !(policy.allows_upgrade || policy.allows_downgrade) || &*join.protocol_type != CONSUMER {
             return Err(inconsistent());
         } else if !join.is_encodable() {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
@@ -167,9 +142,15 @@ impl Group {
         match replaced.cloned() {
             // 1: the joining static member takes the place of `old`.
             Some(old) if group.may_downgrade_without(context, std::slice::from_ref(&old), 1) => {
+                // No rebalance is needed if all members own their target, and the topics stay the same.
                 let is_settled =
                     group.is_settled() && group.member_metadata[&old].details.topics == subscription.topics;
-                self.downgrade_for_static_member(context, from, join, &protocol, is_settled);
+                let Some(classic) = self.downgrade(context, &protocol) else { return Ok(()) };
+                classic.join(context, from, join);
+                // Rebalance, because nothing else would bring the assignment up to date (KAFKA-20273).
+                if !is_settled {
+                    classic.rebalance_without(context, &[]);
+                }
             }
             _ => {
                 let response = group.classic_join(context, join, &subscription)?;
@@ -182,7 +163,7 @@ impl Group {
     /// Handles a LeaveGroup for a consumer group. Admin tools use it to remove members of either protocol.
     pub(crate) fn leave_consumer_group(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
         let GroupMembership::Consumer(group) = &self.members else {

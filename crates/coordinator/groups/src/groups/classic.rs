@@ -140,7 +140,7 @@ impl Group {
     /// Handles a JoinGroup. A group of another type without members becomes a classic group.
     fn join(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         join: JoinGroup,
         mut is_new: bool,

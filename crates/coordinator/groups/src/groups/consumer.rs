@@ -67,7 +67,7 @@ impl Group {
     /// consumer group. `is_new` is true if the group did not exist before this request.
     fn consumer_heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: ConsumerHeartbeat,
         is_new: bool,
     ) -> Result<ConsumerHeartbeatResult, ApiError> {

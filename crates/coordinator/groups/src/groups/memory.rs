@@ -4,12 +4,12 @@
 use super::Groups;
 use crate::{
     ClassicCommand, Command, JoinGroup, OffsetCommit, OffsetsCommand,
-    consumer::ConsumerCommand,
-    group::{Group, GroupMembership},
+    consumer::{ConsumerCommand, ConsumerHeartbeat},
+    group::Group,
     memory::{self, GROUP, MEMBER, MEMBER_MAPS},
     modern::MemberHeartbeat,
     offsets::first_commit_memory,
-    share::ShareCommand,
+    share::{ShareCommand, ShareHeartbeat},
     streams::{StreamsCommand, topology_memory},
 };
 
@@ -24,18 +24,13 @@ impl Groups {
     pub(super) fn growth_of(&self, command: &Command) -> usize {
         match command {
             Command::Classic(ClassicCommand::Join(join)) => self.growth_of_join(join),
-            Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) => self
-                .growth_of_heartbeat(&heartbeat.member, &|| {
-                    heartbeat.topics.as_deref().map_or(0, memory::texts)
-                }),
-            Command::Share(ShareCommand::Heartbeat(heartbeat)) => self
-                .growth_of_heartbeat(&heartbeat.member, &|| {
-                    heartbeat.topics.as_deref().map_or(0, memory::texts)
-                }),
-            Command::Streams(StreamsCommand::Heartbeat(heartbeat)) => self
-                .growth_of_heartbeat(&heartbeat.member, &|| {
-                    heartbeat.topology.as_deref().map_or(0, topology_memory)
-                }),
+            Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, topics, .. }))
+            | Command::Share(ShareCommand::Heartbeat(ShareHeartbeat { member, topics })) => {
+                self.growth_of_heartbeat(member, &|| topics.as_deref().map_or(0, memory::texts))
+            }
+            Command::Streams(StreamsCommand::Heartbeat(it)) => {
+                self.growth_of_heartbeat(&it.member, &|| it.topology.as_deref().map_or(0, topology_memory))
+            }
             Command::Share(ShareCommand::AlterOffsets(alter)) => {
                 self.size_if_new_group(&alter.group_id, &|| 0)
             }
@@ -78,12 +73,6 @@ impl Groups {
 
 impl Group {
     fn memory(&self) -> usize {
-        let members = match &self.members {
-            GroupMembership::Classic(group) => group.memory(),
-            GroupMembership::Consumer(group) => group.memory(),
-            GroupMembership::Streams(group) => group.memory(),
-            GroupMembership::Share(group) => group.memory(),
-        };
-        GROUP + memory::text(&self.id) + members + self.offsets.memory()
+        GROUP + memory::text(&self.id) + self.members.memory() + self.offsets.memory()
     }
 }

@@ -61,7 +61,7 @@ impl Groups {
 /// Adds the record of one mirrored offset, unless the stored offset is the same and needs no renewal. Refuses
 /// the offset if the group consumes the topic in this cluster, or has committed here since mirroring began.
 fn commit_mirrored_offset(
-    context: &mut DecisionContext<'_, '_>,
+    context: &mut DecisionContext<'_>,
     group: Option<&Group>,
     request: &CommitMirroredOffsets,
     topic: &CommitTopic,

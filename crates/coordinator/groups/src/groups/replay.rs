@@ -99,7 +99,8 @@ impl Groups {
                 self.apply_committed_offset((group, topic, partition), value)
             }
             Record::OffsetTombstone { group, topic, partition } => {
-                self.replay_tombstone(&(group, topic, partition));
+                self.remove_offset(&(group.clone(), topic, partition));
+                self.remove_if_empty(&group);
             }
             Record::TransactionalOffset { producer: (id, _), offset } => {
                 self.replay_transactional(id, *offset)
@@ -177,11 +178,6 @@ impl Groups {
         if offsets.is_unstable(&key.1, key.2) {
             self.open_transactions.supersede(&key, commit_order);
         }
-    }
-
-    fn replay_tombstone(&mut self, key: &OffsetKey) {
-        self.remove_offset(key);
-        self.remove_if_empty(&key.0);
     }
 
     /// Removes a committed offset, and those of open transactions for the same partition.

@@ -55,7 +55,7 @@ impl UndoJournal {
         &mut self,
         first: usize,
         groups: &mut HashMap<Arc<str>, Group>,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
@@ -135,10 +135,7 @@ impl Groups {
             .extend(decision.responses.into_iter().map(|(token, response)| (token, response.failed(error))));
         if let Some(missing) = self.journal.missing_tombstones.take() {
             self.missing_tombstones.insert(self.journal.group.clone(), missing);
-            context.timers.set(
-                Timer::MissingTombstones(self.journal.group.clone()),
-                context.deadline_in(TOMBSTONE_RETRY_MS),
-            );
+            context.set_timer(Timer::MissingTombstones(self.journal.group.clone()), TOMBSTONE_RETRY_MS);
             return context.finish();
         }
         if !self.journal.undo.is_empty() {
@@ -207,10 +204,10 @@ impl Groups {
         if matches!(members, Some(GroupMembership::Classic(it)) if !matches!(it.state, ClassicGroupState::Stable | ClassicGroupState::Empty))
         {
             // Retry later, because the state of an unfinished rebalance must not be written to the log.
-            context.timers.set(Timer::MissingTombstones(id.clone()), context.deadline_in(TOMBSTONE_RETRY_MS));
+            context.set_timer(Timer::MissingTombstones(id.clone()), TOMBSTONE_RETRY_MS);
         } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
         {
-            context.log_lines.push(format!(
+            context.log(format!(
                 "Deleting {} stale records that group {id} left behind when it changed its type",
                 missing.len()
             ));

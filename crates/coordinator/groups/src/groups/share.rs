@@ -114,7 +114,7 @@ impl Groups {
         if !is_new {
             return self.enqueue_admin_request(ctx, &group_id, pending);
         }
-        let create = |group: &mut Group, context: &mut DecisionContext<'_, '_>| {
+        let create = |group: &mut Group, context: &mut DecisionContext<'_>| {
             group.members = GroupMembership::new(GroupType::Share, &group.id);
             group.on_share(context, |group, context| group.enqueue(context, pending));
             Ok(())
@@ -171,8 +171,8 @@ impl Group {
     /// has no state left to delete.
     fn on_share(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
-        handle_event: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_, '_>),
+        context: &mut DecisionContext<'_>,
+        handle_event: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_>),
     ) {
         let GroupMembership::Share(group) = &mut self.members else { return };
         handle_event(group, context);
@@ -186,7 +186,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn on_share_timer(&mut self, context: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_share_timer(&mut self, context: &mut DecisionContext<'_>, timer: &ModernTimer) {
         self.on_share(context, |group, context| {
             if *timer == ModernTimer::DelayedJoins {
                 // `true`: the delay has expired, so respond even if the partitions are not ready.

@@ -61,7 +61,7 @@ impl Groups {
     fn streams_group(&mut self, id: &str) -> Result<&mut StreamsGroup, ApiError> {
         // Called only for its error, so that a missing group is not reported as one of another type.
         self.members_of(id)?;
-        match self.groups.get_mut(id).map(|group| &mut group.members) {
+        match self.members_mut(id) {
             Some(GroupMembership::Streams(group)) => Ok(group),
             _ => Err(GroupType::Streams.mismatch(id)),
         }

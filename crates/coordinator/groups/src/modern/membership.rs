@@ -110,7 +110,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// partitions that the member reports as its own, if it sent any report.
     pub(crate) fn admit(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
         owned: Option<&BTreeSet<K::Assignable>>,
     ) -> Result<(), ApiError> {
@@ -144,12 +144,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Checks that the group may have one more member.
-    fn check_size(
-        &self,
-        context: &DecisionContext<'_, '_>,
-        member: &MemberHeartbeat,
-    ) -> Result<(), ApiError> {
-        let max = K::config(context.config).max_size;
+    fn check_size(&self, context: &DecisionContext<'_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let max = K::config(context.config).max_size.unsigned_abs() as usize;
         let is_known = self.member_metadata.contains_key(&member.member_id)
             || self.static_member(member.instance_id.as_ref()).is_some();
         if is_known || self.len() < max {
@@ -163,7 +159,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Prepares a join. A static member takes over the assignment of its predecessor.
     pub(crate) fn prepare_join(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
         protocol: JoinProtocol,
     ) -> Result<(), ApiError> {
@@ -193,9 +189,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         if self.member_metadata.contains_key(new_id) {
             self.remove(context, std::slice::from_ref(new_id), "it has joined with another instance id");
         }
-        context
-            .log_lines
-            .push(format!("Static member {new_id} replaces member {old_id} in group {}", self.id));
+        context.log(format!("Static member {new_id} replaces member {old_id} in group {}", self.id));
         let target = self.targets.get(&old_id).cloned().unwrap_or_default();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
@@ -220,7 +214,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// metadata has changed, returns the previous value, which is empty for a new member.
     pub(crate) fn update_member_metadata(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
         change: impl FnOnce(&mut K::Details),
     ) -> Option<Arc<MemberMetadata<K>>> {
@@ -237,7 +231,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             return None;
         }
         if former.is_none() {
-            context.log_lines.push(format!(
+            context.log(format!(
                 "Member {} joins the {} group {}",
                 member.member_id,
                 K::TYPE.name(),
@@ -254,7 +248,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Restarts the member's session, and returns the response to its heartbeat.
     pub(crate) fn complete_heartbeat(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         id: &Arc<str>,
         include_assignment: bool,
     ) -> MemberHeartbeatResult<K> {
@@ -275,7 +269,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// static member that leaves temporarily keeps its assignment until its session expires.
     pub(crate) fn leave(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
     ) -> Result<bool, ApiError> {
         let id = &member.member_id;
@@ -290,15 +284,15 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         // The successor starts with epoch 0 and must be able to commit these partitions, so reset their
         // assignment epochs.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
-        context.log_lines.push(format!("Static member {id} has temporarily left group {}", self.id));
+        context.log(format!("Static member {id} has temporarily left group {}", self.id));
         self.write_record(context, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
 
     /// Removes members, and bumps the group epoch.
-    pub(crate) fn remove(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
+    pub(crate) fn remove(&mut self, context: &mut DecisionContext<'_>, ids: &[Arc<str>], reason: &str) {
         for id in ids {
-            context.log_lines.push(format!("Removing member {id} from group {}, because {reason}", self.id));
+            context.log(format!("Removing member {id} from group {}, because {reason}", self.id));
             self.erase_member(context, id);
         }
         let topics_hash = K::clean_up(self, context, ids);
@@ -316,7 +310,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Writes a member's tombstones and cancels its timers, without bumping the group epoch.
-    fn erase_member(&mut self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    fn erase_member(&mut self, context: &mut DecisionContext<'_>, id: &Arc<str>) {
         Self::member_tombstones(id).into_iter().for_each(|tombstone| self.write_record(context, tombstone));
         self.cancel_timers(context, id);
     }

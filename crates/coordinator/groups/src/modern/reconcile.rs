@@ -46,7 +46,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// `resubscribed` is true if the member may have unsubscribed from topics.
     pub(crate) fn reconcile(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         id: &Arc<str>,
         owned: Option<&BTreeSet<K::Assignable>>,
         resubscribed: bool,

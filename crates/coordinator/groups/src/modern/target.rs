@@ -38,7 +38,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Bumps the group epoch, which makes a new target assignment necessary.
     pub(crate) fn bump_epoch(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         topics_hash: i64,
         metadata: K::Metadata,
     ) {
@@ -49,7 +49,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Bumps the group epoch if the member owns a subscribed partition that is in no member's target. That
     /// means that a target record is missing from the log, and the partition would have no owner once the
     /// member revokes it.
-    pub(super) fn replace_lost_target(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) {
+    pub(super) fn replace_lost_target(&mut self, context: &mut DecisionContext<'_>, id: &str) {
         let Some(member_metadata) = self.member_metadata.get(id) else { return };
         let current = self.current(id);
         let own_target = self.targets.get(id).cloned().unwrap_or_default();
@@ -80,7 +80,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// True if a new target assignment is needed, but the last one is too recent (KIP-1263).
-    pub(crate) fn waits_for_interval(&self, context: &DecisionContext<'_, '_>) -> bool {
+    pub(crate) fn waits_for_interval(&self, context: &DecisionContext<'_>) -> bool {
         let Some(target) = self.target.filter(|target| target.epoch < self.group_epoch()) else {
             return false;
         };
@@ -93,14 +93,14 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Computes a new target assignment if the group needs one, or starts its computation.
-    pub(crate) fn assign(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn assign(&mut self, context: &mut DecisionContext<'_>) {
         if !self.waits_for_interval(context) {
             self.assign_now(context);
         }
     }
 
     /// Works like [`assign`](Self::assign), but does not wait for the assignment interval.
-    pub(crate) fn assign_now(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn assign_now(&mut self, context: &mut DecisionContext<'_>) {
         if self.target_epoch() >= self.group_epoch() || self.assignment_job.is_some() {
             return;
         }
@@ -136,7 +136,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// computation, the group epoch is already higher, so another assignment follows.
     pub(crate) fn apply_computed_assignment(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         assigned: ComputedAssignment<K>,
     ) {
         // Ignore the result of another job. A stale result of the running job ends that job, but is
@@ -151,11 +151,9 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                 self.write_record(context, ModernRecord::Target(id, Some(target)));
             }
         }
-        self.write_record(
-            context,
-            ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: context.wall_ms() })),
-        );
-        context.log_lines.push(format!(
+        let target = TargetEpoch { epoch, computed_at_ms: context.wall_ms() };
+        self.write_record(context, ModernRecord::TargetEpoch(Some(target)));
+        context.log(format!(
             "Computed the target assignment of group {} for epoch {epoch} and {members} members",
             self.id
         ));

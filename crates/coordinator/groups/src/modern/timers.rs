@@ -31,39 +31,37 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     }
 
     /// Returns the session timeout in milliseconds of the members that do not use the classic protocol.
-    pub(crate) fn session_timeout_ms(&self, context: &DecisionContext<'_, '_>) -> i32 {
+    pub(crate) fn session_timeout_ms(&self, context: &DecisionContext<'_>) -> i32 {
         K::config(context.config)
             .session_timeout_ms
             .with_override(context.cluster.group_value(&self.id, K::KEYS.session_timeout))
     }
 
-    pub(crate) fn restart_session(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn restart_session(&self, context: &mut DecisionContext<'_>, id: &Arc<str>) {
         let classic = self.member_metadata.get(id).and_then(|metadata| K::classic_session_ms(metadata));
         let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(context));
-        context
-            .timers
-            .set(self.timer(ModernTimer::Session(id.clone())), context.deadline_in(timeout_ms.into()));
+        context.set_timer(self.timer(ModernTimer::Session(id.clone())), timeout_ms.into());
     }
 
     /// Starts the member's rebalance timeout, unless it runs already.
-    pub(crate) fn start_rebalance_timer(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn start_rebalance_timer(&self, context: &mut DecisionContext<'_>, id: &Arc<str>) {
         let timer = self.timer(ModernTimer::Rebalance(id.clone()));
         if let (Some(metadata), None) = (self.member_metadata.get(id), context.timers.get(&timer)) {
-            context.timers.set(timer, context.deadline_in(metadata.rebalance_timeout_ms.into()));
+            context.set_timer(timer, metadata.rebalance_timeout_ms.into());
         }
     }
 
-    pub(crate) fn cancel_rebalance_timer(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn cancel_rebalance_timer(&self, context: &mut DecisionContext<'_>, id: &Arc<str>) {
         context.timers.cancel(&self.timer(ModernTimer::Rebalance(id.clone())));
     }
 
-    pub(super) fn cancel_timers(&self, context: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+    pub(super) fn cancel_timers(&self, context: &mut DecisionContext<'_>, id: &Arc<str>) {
         context.timers.cancel(&self.timer(ModernTimer::Session(id.clone())));
         self.cancel_rebalance_timer(context, id);
     }
 
     /// Starts the timers of all members, after they were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_timers(&mut self, context: &mut DecisionContext<'_>) {
         let ids: Vec<Arc<str>> = self.member_ids().into_iter().cloned().collect();
         self.resume(context, &ids);
     }
@@ -71,7 +69,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Starts the missing timers of these members, after the group was loaded, converted or rolled back. Also
     /// discards cached results and a running assignment computation, which may be based on a state that the
     /// group no longer has.
-    pub(crate) fn resume(&mut self, context: &mut DecisionContext<'_, '_>, ids: &[Arc<str>]) {
+    pub(crate) fn resume(&mut self, context: &mut DecisionContext<'_>, ids: &[Arc<str>]) {
         self.is_job_stale = true;
         self.topics_version = None;
         K::reset_cached_state(&mut self.type_state);
@@ -83,7 +81,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             if !self.current(id).revoking.is_empty() && context.timers.get(&timer).is_none() {
                 let timeout_ms =
                     self.member_metadata.get(id).map_or(0, |metadata| metadata.rebalance_timeout_ms);
-                context.timers.set(timer, context.deadline_in(timeout_ms.max(RETRY_MS).into()));
+                context.set_timer(timer, timeout_ms.max(RETRY_MS).into());
             }
         }
     }
@@ -97,11 +95,11 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Stops handing out partitions for a while, because a member's assignment was too large for the log.
     /// Otherwise every heartbeat would build the same large record again, and block the other groups of this
     /// `__consumer_offsets` partition meanwhile.
-    pub(crate) fn pause_reconciliation(&mut self, context: &DecisionContext<'_, '_>) {
+    pub(crate) fn pause_reconciliation(&mut self, context: &DecisionContext<'_>) {
         self.paused_until = Some(context.deadline_in(PAUSE_MS));
     }
 
-    pub(crate) fn stop_timers(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn stop(&self, context: &mut DecisionContext<'_>) {
         self.member_ids().into_iter().for_each(|id| self.cancel_timers(context, id));
         for timer in [
             ModernTimer::Expulsion,
@@ -115,16 +113,16 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     /// Schedules the immediate removal of the inconsistent members of a loaded group, which bumps the group
     /// epoch.
-    pub(crate) fn expel_inconsistent(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn expel_inconsistent(&self, context: &mut DecisionContext<'_>) {
         if self.current_assignments.keys().any(|id| self.is_inconsistent(id)) {
-            context.timers.set(self.timer(ModernTimer::Expulsion), context.deadline_in(0));
+            context.set_timer(self.timer(ModernTimer::Expulsion), 0);
         }
     }
 
     /// Refuses a request while the removal of inconsistent members is pending. A new assignment would hide
     /// the inconsistency, and the member to be removed would keep using its partitions alongside their next
     /// owner.
-    pub(crate) fn check_no_expulsion(&self, context: &DecisionContext<'_, '_>) -> Result<(), ApiError> {
+    pub(crate) fn check_no_expulsion(&self, context: &DecisionContext<'_>) -> Result<(), ApiError> {
         match context.timers.get(&self.timer(ModernTimer::Expulsion)) {
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
             None => Ok(()),
@@ -178,7 +176,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Returns the members that must be removed because a timer has expired, sorted, and the reason.
     pub(crate) fn overdue_members(
         &self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         timer: &ModernTimer,
     ) -> Option<(Vec<Arc<str>>, &'static str)> {
         match timer {
@@ -187,7 +185,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             ModernTimer::Session(_) | ModernTimer::Rebalance(_)
                 if self.check_no_expulsion(context).is_err() =>
             {
-                context.timers.set(self.timer(timer.clone()), context.deadline_in(RETRY_MS.into()));
+                context.set_timer(self.timer(timer.clone()), RETRY_MS.into());
                 None
             }
             ModernTimer::Session(id) => {
@@ -205,7 +203,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
                     return None;
                 }
                 // Schedule a retry, because the log may refuse the removal.
-                context.timers.set(self.timer(ModernTimer::Expulsion), context.deadline_in(RETRY_MS.into()));
+                context.set_timer(self.timer(ModernTimer::Expulsion), RETRY_MS.into());
                 Some((ids, "its stored assignment is inconsistent with the rest of the group"))
             }
             ModernTimer::InitialDelay | ModernTimer::DelayedJoins | ModernTimer::StateJob => None,

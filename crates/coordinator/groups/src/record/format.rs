@@ -4,7 +4,7 @@ mod consumer;
 mod share;
 mod streams;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_codec::{
@@ -20,10 +20,11 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_types::TopicId;
+use ottla_types::{TopicId, TopicPartitionId};
+use uuid::Uuid;
 
 use super::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
-use crate::types::modern::MemberState;
+use crate::{modern::TargetEpoch, types::modern::MemberState};
 
 /// Version in which group values are written. Older brokers cannot read later versions (KIP-915).
 const GROUP_VERSION: i16 = 3;
@@ -117,6 +118,30 @@ fn with_epochs(partitions: &[i32], epochs: Option<&Vec<i32>>, member_epoch: i32)
     let epochs = epochs.filter(|epochs| epochs.len() == partitions.len());
     let epoch = |index: usize| epochs.map_or(member_epoch.max(0), |epochs| epochs[index]);
     partitions.iter().enumerate().map(|(index, partition)| (*partition, epoch(index))).collect()
+}
+
+/// Returns the ids of some partitions of a topic.
+fn partition_ids(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
+    partitions.iter().map(move |&partition| TopicPartitionId { topic: TopicId(topic), partition })
+}
+
+/// Returns one entry for each topic, which `entry` builds from the topic's id and partitions.
+fn per_topic<'a, T>(
+    ids: impl Iterator<Item = &'a TopicPartitionId>,
+    entry: fn(Uuid, Vec<i32>) -> T,
+) -> Vec<T> {
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    ids.for_each(|id| topics.entry(id.topic.0).or_default().push(id.partition));
+    topics.into_iter().map(|(topic, partitions)| entry(topic, partitions)).collect()
+}
+
+fn target_epoch(epoch: i32, computed_at_ms: i64) -> TargetEpoch {
+    TargetEpoch { epoch, computed_at_ms }
+}
+
+/// Decodes a record's value, unless the record is a tombstone.
+fn decode_shared<V, T>(value: &Option<V>, decode: fn(&V) -> T) -> Option<Arc<T>> {
+    value.as_ref().map(decode).map(Arc::new)
 }
 
 fn text(bytes: &StrBytes) -> Arc<str> {

@@ -55,7 +55,7 @@ impl ShareGroup {
     /// Responds to a heartbeat, or delays the response to a join. On an error, the caller must respond.
     pub(crate) fn heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         from: RequestToken,
         heartbeat: &ShareHeartbeat,
     ) -> Result<(), ApiError> {
@@ -90,7 +90,7 @@ impl ShareGroup {
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed. Also starts initializing the state of new partitions.
-    fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
+    fn bump_epoch_if_needed(&mut self, context: &mut DecisionContext<'_>, needs_epoch: bool) {
         let version = Some(context.cluster.topics_version);
         let checked_version = mem::replace(&mut self.topics_version, version);
         if checked_version == version && !needs_epoch {
@@ -122,14 +122,14 @@ impl ShareGroup {
 
     /// Computes a target assignment if one is needed. A member without partitions does not wait for the
     /// assignment interval, unless the interval was configured explicitly.
-    fn assign_for(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) {
+    fn assign_for(&mut self, context: &mut DecisionContext<'_>, id: &str) {
         if self.type_state.is_altering() {
             // Assign nothing while AlterShareGroupOffsets is running, because it replaces the state of the
             // partitions, including that of any records which the member would acquire meanwhile.
             return;
         }
         let is_urgent = self.current(id).assigned.is_empty()
-            && context.config.share.assigns_at_once
+            && !context.config.share.is_assignment_interval_set
             && context.cluster.group_value::<i32>(&self.id, Share::KEYS.assignment_interval).is_none();
         if is_urgent {
             self.assign_now(context);
@@ -140,7 +140,7 @@ impl ShareGroup {
 
     /// True if the response to a join should be delayed, because the member is about to get more partitions.
     /// Starts the assignment if the state of all its partitions is initialized.
-    fn join_must_wait(&mut self, context: &mut DecisionContext<'_, '_>, id: &str) -> bool {
+    fn join_must_wait(&mut self, context: &mut DecisionContext<'_>, id: &str) -> bool {
         let Some(metadata) = self.member_metadata.get(id) else { return false };
         let state = self.type_state.state_partitions();
         let mut topics = metadata.details.iter().filter_map(|name| context.cluster.image.topic(name));
@@ -153,11 +153,11 @@ impl ShareGroup {
 
     /// Delays the response to a join. If an earlier join of the member is still delayed, that one gets its
     /// response now.
-    fn hold(&mut self, context: &mut DecisionContext<'_, '_>, from: RequestToken, id: &Arc<str>) {
+    fn hold(&mut self, context: &mut DecisionContext<'_>, from: RequestToken, id: &Arc<str>) {
         self.restart_session(context, id);
         let timer = self.timer(ModernTimer::DelayedJoins);
         if context.timers.get(&timer).is_none() {
-            context.timers.set(timer, context.deadline_in(MAX_JOIN_DELAY_MS));
+            context.set_timer(timer, MAX_JOIN_DELAY_MS);
         }
         if let Some(earlier) = self.type_state.delayed_joins.insert(id.clone(), from) {
             // `true`: the response to a join always contains the assignment.
@@ -166,7 +166,7 @@ impl ShareGroup {
     }
 
     /// Completes the delayed joins whose partitions are ready, or all of them if `is_late` is true.
-    pub(crate) fn answer_joins(&mut self, context: &mut DecisionContext<'_, '_>, is_late: bool) {
+    pub(crate) fn answer_joins(&mut self, context: &mut DecisionContext<'_>, is_late: bool) {
         for (id, from) in mem::take(&mut self.type_state.delayed_joins) {
             if !self.member_metadata.contains_key(&id) {
                 context
@@ -186,7 +186,7 @@ impl ShareGroup {
     /// the assignment even if it is unchanged.
     fn answer_member(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         to: RequestToken,
         id: &Arc<str>,
         must_send_assignment: bool,

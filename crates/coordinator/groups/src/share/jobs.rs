@@ -75,7 +75,7 @@ pub(crate) struct PendingAdminRequest {
 }
 
 impl PendingAdminRequest {
-    fn refuse(&self, context: &mut DecisionContext<'_, '_>, error: ApiError) {
+    fn refuse(&self, context: &mut DecisionContext<'_>, error: ApiError) {
         context.respond(self.from, self.request.refusal(error));
     }
 }
@@ -114,7 +114,7 @@ fn not_empty() -> ApiError {
 impl ShareGroup {
     /// Queues an admin request for [`advance`](Self::advance). Refuses it if the group has members or the
     /// queue is full.
-    pub(crate) fn enqueue(&mut self, context: &mut DecisionContext<'_, '_>, pending: PendingAdminRequest) {
+    pub(crate) fn enqueue(&mut self, context: &mut DecisionContext<'_>, pending: PendingAdminRequest) {
         if !self.is_empty() {
             pending.refuse(context, not_empty());
         } else if self.type_state.admin_requests.len() >= MAX_QUEUE {
@@ -126,7 +126,7 @@ impl ShareGroup {
 
     /// Starts the next job. If a DeleteGroups request has no state left to delete, returns its token, and the
     /// caller must delete the group.
-    pub(crate) fn advance(&mut self, context: &mut DecisionContext<'_, '_>) -> Option<RequestToken> {
+    pub(crate) fn advance(&mut self, context: &mut DecisionContext<'_>) -> Option<RequestToken> {
         if !self.type_state.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.type_state.state_partitions());
             mem::take(&mut self.type_state.deleted).iter().for_each(|topic| state.forget(topic));
@@ -140,7 +140,7 @@ impl ShareGroup {
                 pending.refuse(context, not_empty());
             } else if matches!(pending.request, AdminRequest::DeleteGroup) && !has_state {
                 self.fail_waiting(context, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-                self.stop_timers(context);
+                self.stop(context);
                 return Some(pending.from);
             } else {
                 self.start_request(context, pending);
@@ -151,7 +151,7 @@ impl ShareGroup {
     }
 
     /// Starts the job for an admin request, or responds immediately if there is nothing to change.
-    fn start_request(&mut self, context: &mut DecisionContext<'_, '_>, pending: PendingAdminRequest) {
+    fn start_request(&mut self, context: &mut DecisionContext<'_>, pending: PendingAdminRequest) {
         let mut job = StateJob::default();
         let mut state = StatePartitions::clone(&self.type_state.state_partitions());
         match &pending.request {
@@ -180,7 +180,7 @@ impl ShareGroup {
 
     /// Starts a job that no client has requested: it finishes pending deletions, and initializes the
     /// partitions that members subscribe to.
-    pub(super) fn start_own_job(&mut self, context: &mut DecisionContext<'_, '_>) {
+    pub(super) fn start_own_job(&mut self, context: &mut DecisionContext<'_>) {
         // The `StateJob` timer is set during the backoff after a failure.
         if self.type_state.job.is_some() || context.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
             return;
@@ -205,7 +205,7 @@ impl ShareGroup {
 
     /// Writes the record of `state` and hands the job's requests to the driver. The record is written even if
     /// it is unchanged, because its replication proves that this broker still coordinates the group.
-    fn start(&mut self, context: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
+    fn start(&mut self, context: &mut DecisionContext<'_>, job: StateJob, state: StatePartitions) {
         // A job that initializes state needs a new group epoch as its state epoch. This decision may have
         // bumped the epoch already.
         let has_new_epoch =
@@ -233,7 +233,7 @@ impl ShareGroup {
         }
     }
 
-    fn raise_epoch(&mut self, context: &mut DecisionContext<'_, '_>, step: i32) {
+    fn raise_epoch(&mut self, context: &mut DecisionContext<'_>, step: i32) {
         let epoch = self.group_epoch().saturating_add(step);
         let topics_hash = self.topics_hash();
         self.write_record(
@@ -243,7 +243,7 @@ impl ShareGroup {
     }
 
     /// Writes the result of a job to the log.
-    pub(crate) fn finish_job(&mut self, context: &mut DecisionContext<'_, '_>, result: StateChanged) {
+    pub(crate) fn finish_job(&mut self, context: &mut DecisionContext<'_>, result: StateChanged) {
         let Some(job) = self.type_state.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
         let before = self.type_state.state_partitions();
@@ -281,20 +281,18 @@ impl ShareGroup {
     }
 
     /// Backs off after a failed job, before the group starts another one by itself.
-    fn pause_jobs(&mut self, context: &mut DecisionContext<'_, '_>, error: &ApiError) {
+    fn pause_jobs(&mut self, context: &mut DecisionContext<'_>, error: &ApiError) {
         let longest_ms = i64::from(context.config.share.initialize_retry_interval_ms);
         let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.type_state.failures);
         self.type_state.failures = self.type_state.failures.saturating_add(1);
-        context
-            .log_lines
-            .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
-        context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(pause_ms));
+        context.log(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
+        context.set_timer(self.timer(ModernTimer::StateJob), pause_ms);
     }
 
     /// Responds to the request that started the job, if there is one.
     fn report(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         job: StateJob,
         errors: BTreeMap<TopicPartitionId, ApiError>,
     ) {
@@ -323,7 +321,7 @@ impl ShareGroup {
     }
 
     /// Fails all queued admin requests and delayed joins.
-    fn fail_waiting(&mut self, context: &mut DecisionContext<'_, '_>, error: ErrorCode) {
+    fn fail_waiting(&mut self, context: &mut DecisionContext<'_>, error: ErrorCode) {
         for pending in mem::take(&mut self.type_state.admin_requests) {
             pending.refuse(context, error.into());
         }
@@ -335,7 +333,7 @@ impl ShareGroup {
     /// Cancels the job of a decision whose `records` the log has refused, and fails the pending requests.
     pub(crate) fn cancel_refused_job(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         records: &[Record],
         error: ErrorCode,
     ) {
@@ -353,26 +351,26 @@ impl ShareGroup {
             && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Specific(_))));
         let longest_ms = i64::from(context.config.share.initialize_retry_interval_ms);
         let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
-        context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(pause_ms));
+        context.set_timer(self.timer(ModernTimer::StateJob), pause_ms);
     }
 
     /// Resumes the deletions that a previous coordinator has begun. Its other unfinished jobs are restarted
     /// by heartbeats.
-    pub(crate) fn start_leading(&self, context: &mut DecisionContext<'_, '_>) {
+    pub(crate) fn start_leading(&self, context: &mut DecisionContext<'_>) {
         self.expel_inconsistent(context);
         if !self.type_state.state_partitions().deleting.is_empty() {
-            context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(0));
+            context.set_timer(self.timer(ModernTimer::StateJob), 0);
         }
     }
 
     /// Schedules the removal of deleted topics from the group's record. This needs an explicit deletion: a
     /// topic may also be absent because this broker's metadata is behind, and forgetting it would
     /// reinitialize its partitions, and thus reset their state, once it appears.
-    pub(crate) fn forget_topics(&mut self, context: &mut DecisionContext<'_, '_>, deleted: &[DeletedTopic]) {
+    pub(crate) fn forget_topics(&mut self, context: &mut DecisionContext<'_>, deleted: &[DeletedTopic]) {
         let state = self.type_state.state_partitions();
         self.type_state.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
         if !self.type_state.deleted.is_empty() {
-            context.timers.set(self.timer(ModernTimer::StateJob), context.deadline_in(0));
+            context.set_timer(self.timer(ModernTimer::StateJob), 0);
         }
     }
 }

@@ -75,11 +75,7 @@ pub(crate) fn assign(
     for task in stateful.iter().chain(&stateless) {
         for (copy, &member) in task.copies.iter().enumerate() {
             let role = if copy == 0 { Role::Active } else { Role::Standby };
-            targets[member].insert(Task {
-                role,
-                subtopology: task.subtopology.clone(),
-                partition: task.partition,
-            });
+            targets[member].insert(Task::new(role, task.subtopology, task.partition));
         }
     }
     targets

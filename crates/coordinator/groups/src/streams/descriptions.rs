@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ottla_types::{ApiError, ErrorCode, Millis};
 
-use super::{DescribedStreamsGroup, StreamsGroup, UpdateDescription};
+use super::{DescribedStreamsGroup, StreamsGroup, UpdateDescription, heartbeat::invalid};
 use crate::turn::DecisionContext;
 
 /// Maximum size of a description in bytes. A larger one is refused.
@@ -26,9 +26,9 @@ pub(super) enum Description {
 impl StreamsGroup {
     /// Returns true if the response to this heartbeat should request the description from the member, and
     /// records that request so that other members are not asked at the same time.
-    pub(super) fn ask_for_description(&mut self, context: &DecisionContext<'_, '_>) -> bool {
+    pub(super) fn ask_for_description(&mut self, context: &DecisionContext<'_>) -> bool {
         let should_request = match self.type_state.description {
-            _ if !context.config.streams.keeps_descriptions => false,
+            _ if context.config.streams.description_plugin.is_none() => false,
             Description::Missing => true,
             Description::Requested(until) => until <= context.ctx.now,
             Description::Stored(_) | Description::Refused => false,
@@ -62,12 +62,12 @@ impl StreamsGroup {
             let message = format!("Member {member_id} is not a member of group {group_id}.");
             return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
         } else if topology_epoch != epoch {
-            return invalid(format!(
+            return Err(invalid(format!(
                 "Topology epoch {topology_epoch} does not match the group's current topology epoch {epoch}."
-            ));
+            )));
         } else if description.len() > MAX_BYTES {
             self.type_state.description = Description::Refused;
-            return invalid(format!("The topology description has more than {MAX_BYTES} bytes."));
+            return Err(invalid(format!("The topology description has more than {MAX_BYTES} bytes.")));
         }
         self.type_state.description = Description::Stored(description);
         Ok(())
@@ -79,10 +79,6 @@ impl UpdateDescription {
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         let names = [("MemberId", &self.member_id), ("GroupId", &self.group_id)];
         let blank = names.iter().find(|(_, value)| value.trim().is_empty());
-        blank.map_or(Ok(()), |(field, _)| invalid(format!("{field} can't be empty.")))
+        blank.map_or(Ok(()), |(field, _)| Err(invalid(format!("{field} can't be empty."))))
     }
-}
-
-fn invalid(message: String) -> Result<(), ApiError> {
-    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }

@@ -97,7 +97,7 @@ impl StreamsGroup {
     /// Handles any heartbeat. `is_new` is true if the group did not exist before.
     pub(crate) fn on_heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: &StreamsHeartbeat,
         is_new: bool,
     ) -> Result<StreamsHeartbeatResult, ApiError> {
@@ -124,7 +124,7 @@ impl StreamsGroup {
     /// Handles the heartbeat of a member that joins or stays in the group.
     fn heartbeat(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: &StreamsHeartbeat,
     ) -> Result<StreamsHeartbeatResult, ApiError> {
         let id = &heartbeat.member.member_id;
@@ -201,7 +201,7 @@ impl StreamsGroup {
     /// is fenced instead.
     fn change_process(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         member: &MemberHeartbeat,
     ) -> Result<(), ApiError> {
         let id = &member.member_id;
@@ -225,7 +225,7 @@ impl StreamsGroup {
     /// for the status message.
     fn assign_after_delay(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         was_empty: bool,
     ) -> Option<&'static str> {
         let timer = self.timer(ModernTimer::InitialDelay);
@@ -233,7 +233,7 @@ impl StreamsGroup {
             let delay_override = context.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
             let delay_ms = delay_override.unwrap_or(context.config.streams.initial_rebalance_delay_ms);
             if delay_ms > 0 {
-                context.timers.set(timer.clone(), context.deadline_in(delay_ms.into()));
+                context.set_timer(timer.clone(), delay_ms.into());
             }
         }
         if context.timers.get(&timer).is_some() {

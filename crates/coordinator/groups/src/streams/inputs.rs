@@ -35,7 +35,7 @@ impl StreamsGroup {
     /// Stores the first topology that a member sends, and checks later ones against it.
     fn accept_topology(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         sent: Option<&Arc<Topology>>,
     ) -> Result<Arc<Topology>, ApiError> {
         match (self.type_state.topology.clone(), sent) {
@@ -57,7 +57,7 @@ impl StreamsGroup {
     /// or if an input of the assignment has changed.
     pub(super) fn refresh_topology(
         &mut self,
-        context: &mut DecisionContext<'_, '_>,
+        context: &mut DecisionContext<'_>,
         heartbeat: &StreamsHeartbeat,
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
@@ -89,15 +89,16 @@ impl StreamsGroup {
         Ok(configured)
     }
 
-    fn settings(&self, context: &DecisionContext<'_, '_>) -> AssignorSettings {
+    fn settings(&self, context: &DecisionContext<'_>) -> AssignorSettings {
         let config = &context.config.streams;
-        let tags_override =
-            context.cluster.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
+        let tags: Option<String> =
+            context.cluster.group_value(&self.id, "streams.rack.aware.assignment.tags");
+        let replicas = context.cluster.group_value(&self.id, "streams.num.standby.replicas");
         AssignorSettings {
-            standby_replicas: (config.standby_replicas)
-                .with_override(context.cluster.group_value(&self.id, "streams.num.standby.replicas")),
-            rack_aware_tags: tags_override
-                .map_or_else(|| config.rack_aware_tags.clone(), |tags| AssignorSettings::tags(&tags)),
+            standby_replicas: config.standby_replicas.with_override(replicas),
+            rack_aware_tags: AssignorSettings::tags(
+                &tags.unwrap_or_else(|| config.rack_aware_tags.join(",")),
+            ),
         }
     }
 

@@ -50,6 +50,13 @@ pub struct Task {
     pub partition: i32,
 }
 
+impl Task {
+    /// Returns the copy of a task in a role.
+    pub fn new(role: Role, subtopology: &Arc<str>, partition: i32) -> Self {
+        Self { role, subtopology: subtopology.clone(), partition }
+    }
+}
+
 /// The purpose of a copy of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {

@@ -80,7 +80,7 @@ impl BalancerSnapshot {
             return Broker { id, rack, ..Broker::default() };
         };
         let rates = ThrottleRates(ThrottleRates::KEYS.map(|key| settings.get(key)?.parse().ok()));
-        Broker { id, rack, running: true, dirs: dirs.clone(), rates }
+        Broker { id, rack, running: true, dirs: dirs.clone(), rates, delete_delay_ms: 0 }
     }
 
     fn topic(&self, topic: &metadata::Topic) -> Topic {

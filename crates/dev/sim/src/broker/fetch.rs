@@ -7,7 +7,7 @@ use std::ops::Range;
 use ottla_metadata::Image;
 use ottla_replica_core::{
     Event,
-    fetcher::{FetchLimits, FetcherCore, PartitionFetch, ResponseAction, Step},
+    fetcher::{FetchLimits, FetcherCore, PartitionFetch, Step},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
@@ -218,7 +218,7 @@ impl Broker {
             core.record_response_sizes(&sizes, |_| false)
         };
         for found in partitions {
-            let ResponseAction::Apply(sent) = core.check(&found.tp, found.error, env.now) else { continue };
+            let Some(sent) = core.check(&found.tp, found.error, env.now) else { continue };
             if hands_over && !found.batches.is_empty() && found.log_start <= sent.log_start {
                 core.hand_over(&found.tp, sent.leader_epoch);
                 appends.push((env.now.plus(env.rng.between(1, APPEND_MS)), sent, found));

@@ -5,9 +5,9 @@ use std::{
     sync::Arc,
 };
 
+use ottla_config::BoundedDefault;
 use ottla_groups::{
-    BoundedDefault, Command, Computation, ConsumerConfig, GroupResponse, Groups, GroupsConfig, ModernConfig,
-    ShareConfig, StreamsConfig, Work, consumer::ConsumerCommand,
+    Command, Computation, GroupResponse, Groups, GroupsConfig, Work, consumer::ConsumerCommand,
 };
 use ottla_state_machine::DecisionOf;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
@@ -27,29 +27,20 @@ pub(super) struct BackgroundComputation {
 
 fn config() -> GroupsConfig {
     let fixed = |value| BoundedDefault { value, min: value, max: value };
-    let modern = ModernConfig {
-        session_timeout_ms: fixed(TIMEOUT_MS),
-        heartbeat_interval_ms: fixed(140),
-        assignment_interval_ms: fixed(100),
-        ..ModernConfig::default()
-    };
-    GroupsConfig {
+    let mut config = GroupsConfig {
         min_session_timeout_ms: 100,
         initial_rebalance_delay_ms: 100,
-        consumer: ConsumerConfig { modern: modern.clone(), ..ConsumerConfig::default() },
-        share: ShareConfig {
-            modern: modern.clone(),
-            initialize_retry_interval_ms: 200,
-            ..ShareConfig::default()
-        },
-        streams: StreamsConfig {
-            modern,
-            initial_rebalance_delay_ms: 100,
-            standby_replicas: fixed(1),
-            ..StreamsConfig::default()
-        },
         ..GroupsConfig::default()
+    };
+    for modern in [&mut config.consumer.modern, &mut config.share.modern, &mut config.streams.modern] {
+        modern.session_timeout_ms = fixed(TIMEOUT_MS);
+        modern.heartbeat_interval_ms = fixed(140);
+        modern.assignment_interval_ms = fixed(100);
     }
+    config.share.initialize_retry_interval_ms = 200;
+    config.streams.initial_rebalance_delay_ms = 100;
+    config.streams.standby_replicas = fixed(1);
+    config
 }
 
 impl SimulatedCoordinator for Groups {

@@ -39,7 +39,8 @@ impl Controller {
         for waiting in std::mem::take(&mut self.waiting) {
             let asked = &waiting.request.topics[0].partitions[0];
             let error = self.check_leader(asked.current_leader_epoch);
-            if error.is_ok() && asked.fetch_offset == self.core.log().end() && waiting.deadline > env.now {
+            let is_at_end = asked.fetch_offset == self.core.status().high_watermark;
+            if error.is_ok() && is_at_end && waiting.deadline > env.now {
                 self.waiting.push(waiting);
                 continue;
             }
@@ -60,9 +61,10 @@ impl Controller {
     fn read(&self, disk: &QuorumDisk, request: &FetchRequest) -> PartitionData {
         let log = self.core.log();
         let from = request.topics[0].partitions[0].fetch_offset;
-        let found = PartitionData::default().with_high_watermark(log.end());
-        if from > log.end() {
-            let end = EpochEndOffset::default().with_epoch(self.known_leader().1).with_end_offset(log.end());
+        let end = self.core.status().high_watermark;
+        let found = PartitionData::default().with_high_watermark(end);
+        if from > end {
+            let end = EpochEndOffset::default().with_epoch(self.known_leader().1).with_end_offset(end);
             return found.with_diverging_epoch(end);
         }
         if (from == 0 || from < log.start())
@@ -74,7 +76,7 @@ impl Controller {
         let mut records = Vec::new();
         let most = usize::try_from(request.max_bytes).expect("positive");
         let read = log.read(from, &mut |batch| {
-            if records.len() < most {
+            if records.len() < most && batch.header.base_offset < end {
                 records.extend_from_slice(&batch.bytes);
             }
             Ok(())

@@ -56,7 +56,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Observation>) -> Result<(), Violation> {
+    pub(crate) fn check_notes(&mut self, addr: Addr, notes: Vec<Observation>) -> Result<(), Violation> {
         let mut stopped = false;
         for note in notes {
             if self.trace.is_on() && !matches!(note, Observation::Copied { .. } | Observation::Reports(_)) {

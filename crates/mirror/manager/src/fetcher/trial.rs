@@ -1,6 +1,6 @@
 //! Sends the requests of a fetcher once, to test a source before a mirror is stored.
 
-use ottla_client::{CallError, Error, Node, OffsetSpec};
+use ottla_client::{Error, Node, OffsetSpec};
 use ottla_mirror_core::{MirrorProblem, Note};
 use ottla_replica_core::fetcher::{PartitionFetch, SessionRequest};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::future::join_all;
 use ottla_client::{Client, Destination, Error, OffsetSpec, assigned, text};
 use ottla_codec::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, GroupId,
-    ListGroupsRequest, OffsetFetchRequest, StreamsGroupDescribeRequest,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest,
+    FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetFetchRequest, StreamsGroupDescribeRequest,
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup,
     offset_fetch_request::OffsetFetchRequestGroup,
 };
@@ -85,6 +85,19 @@ impl SourceMetadata {
         (listed, errors)
     }
 
+    /// True if a group's coordinator confirms that it has no offsets. A listing cannot show that, because it
+    /// also omits groups that ACLs hide, or whose coordinator is moving.
+    pub(super) async fn has_no_offsets(&self, id: &Arc<str>) -> bool {
+        let client = &self.source.client;
+        let request = |_| FindCoordinatorRequest::default().with_key(text(id));
+        let found = client.once_in_versions(0..=3, Destination::Any, request).await.ok();
+        let Some((_, found)) = found.filter(|(_, it)| it.error_code == 0) else { return false };
+        let groups = [(id.clone(), Ok(SourceGroup::default()))].into();
+        let mut reader = GroupReader { client, to: Destination::Node(found.node_id.0), groups };
+        let is_read = reader.offsets(&[GroupId(text(id))], true).await.is_ok();
+        is_read && reader.groups[id].as_ref().is_ok_and(|it| it.positions.is_empty() && !it.has_members)
+    }
+
     /// Reads these groups. Returns those that could be read, and the errors of the others. With `is_exact`, a
     /// group with offsets in an open transaction counts as having members.
     pub(super) async fn read_groups(
@@ -131,12 +144,8 @@ macro_rules! add_committed {
             let metadata = it.metadata.as_deref().unwrap_or_default().into();
             let position =
                 Position { offset: it.committed_offset, leader_epoch: it.committed_leader_epoch, metadata };
-            add(
-                $group,
-                TopicPartition::new(topic.name.as_str(), it.partition_index),
-                it.error_code,
-                position,
-            );
+            let at = TopicPartition::new(topic.name.as_str(), it.partition_index);
+            add($group, at, it.error_code, position);
         }
     };
 }

@@ -17,7 +17,7 @@ use ottla_mirror_state::stored::MirroredTopic;
 use ottla_share_state::ShareKey;
 use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
 
-use crate::link::MirrorLink;
+use crate::{link::MirrorLink, source::SourceMetadata};
 
 /// Maximum number of groups with concurrent requests.
 const MAX_CONCURRENT_GROUPS: usize = 64;
@@ -42,15 +42,21 @@ struct LocalGroup<'a> {
 
 impl MirrorLink {
     /// Stores the positions of this broker's groups, and adds their states to `report`. A partition of
-    /// `__consumer_offsets` stays marked as done only if that succeeds for all its groups.
-    pub(super) async fn store_groups(&self, snapshots: &Snapshots, report: &mut Status) {
+    /// `__consumer_offsets` stays marked as done only if that succeeds for all its groups. With `source`, it
+    /// also removes the offsets of the groups that are deleted there.
+    pub(super) async fn store_groups(
+        &self,
+        snapshots: &Snapshots,
+        source: Option<&SourceMetadata>,
+        report: &mut Status,
+    ) {
         let topics = self.topics().into_iter().filter(|it| it.state.follows_source());
         let topics = &topics.map(|it| (it.topic.name.clone(), it)).collect();
         let ids = Vec::from_iter(self.groups_to_store(snapshots, report).await);
         let mut has_progress = false;
         for ids in ids.chunks(MAX_CONCURRENT_GROUPS) {
             let stores = ids.iter().map(|(id, is_share)| async move {
-                LocalGroup { link: self, topics, id, is_share: *is_share }.store(snapshots).await
+                LocalGroup { link: self, topics, id, is_share: *is_share }.store(snapshots, source).await
             });
             for ((id, _), (local, errors)) in ids.iter().zip(join_all(stores).await) {
                 has_progress |= snapshots.has_progress(&local);
@@ -70,17 +76,16 @@ impl MirrorLink {
         }
     }
 
-    /// Returns the groups of the source, each with true if it is a share group. As long as some of them are
-    /// unknown, all local groups are included, so that their copied offsets do not expire.
+    /// Returns the groups of the source and the local ones, each with true if it is a share group.
     async fn groups_to_store(&self, snapshots: &Snapshots, report: &Status) -> BTreeMap<Arc<str>, bool> {
         let mut ids = BTreeMap::new();
         let is_led = |shard| report.group_partitions.get(&shard) == Some(&true);
-        for &shard in report.group_partitions.keys() {
-            if is_led(shard) && snapshots.newest().is_none_or(|it| !it.shards.contains(&shard)) {
-                let listed = self.context.groups.submit_to(shard, ListGroups::default()).outcome().await;
-                let listed = listed.into_iter().flatten();
-                ids.extend(listed.map(|it| (it.group_id, it.group_type == GroupType::Share)));
-            }
+        for (&shard, _) in report.group_partitions.iter().filter(|(_, is_led)| **is_led) {
+            let listed = self.context.groups.submit_to(shard, ListGroups::default()).outcome().await;
+            let listed =
+                listed.into_iter().flatten().map(|it| (it.group_id, it.group_type == GroupType::Share));
+            // Start offsets that were reset here look like copied ones, so those of share groups stay.
+            ids.extend(listed.filter(|(id, is_share)| !(*is_share && snapshots.lacks(shard, id))));
         }
         let groups = snapshots.newest().into_iter().flat_map(|it| &it.groups);
         ids.extend(groups.map(|(id, group)| (id.clone(), group.is_share)));
@@ -91,12 +96,19 @@ impl MirrorLink {
 
 impl LocalGroup<'_> {
     /// Returns the positions that the group has afterwards, and the errors with their topics.
-    async fn store(self, snapshots: &Snapshots) -> (LocalPositions, BTreeMap<Arc<str>, ErrorCode>) {
+    async fn store(
+        self,
+        snapshots: &Snapshots,
+        source: Option<&SourceMetadata>,
+    ) -> (LocalPositions, BTreeMap<Arc<str>, ErrorCode>) {
         let read = if self.is_share { Box::pin(self.start_offsets()).await } else { self.committed().await };
         let Some(mut local) = read else {
             return (LocalPositions::new(), [(Arc::default(), ErrorCode::COORDINATOR_NOT_AVAILABLE)].into());
         };
-        let mut plan = Vec::from_iter(snapshots.plan(self.id, &local));
+        let mut plan = match snapshots.lacks(self.link.context.groups.partition_of(self.id), self.id) {
+            true => Box::pin(self.removals(&local, source)).await,
+            false => Vec::from_iter(snapshots.plan(self.id, &local)),
+        };
         // Start offsets do not expire, and each change resets the state of a share partition.
         plan.retain(|(at, new)| {
             !self.is_share
@@ -123,6 +135,27 @@ impl LocalGroup<'_> {
             }
         }
         (local, errors)
+    }
+
+    /// Returns the positions that remove the offsets of a group which the source does not list, provided that
+    /// it is deleted there, and that no client has committed for it here.
+    async fn removals(
+        &self,
+        local: &LocalPositions,
+        source: Option<&SourceMetadata>,
+    ) -> Vec<(TopicPartition, Position)> {
+        let is_copy =
+            !local.is_empty() && local.values().all(|(_, origin)| *origin == PositionOrigin::Mirror);
+        match source {
+            Some(it)
+                if is_copy
+                    && it.source.settings.selects_group(self.id)
+                    && it.has_no_offsets(self.id).await =>
+            {
+                local.keys().map(|at| (at.clone(), Position::at(-1))).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     async fn committed(&self) -> Option<LocalPositions> {
@@ -162,10 +195,8 @@ impl LocalGroup<'_> {
                     epoch if Some(epoch) < topic.start_epoch => PositionOrigin::BeforeStart,
                     _ => PositionOrigin::Client,
                 };
-                local.insert(
-                    TopicPartition::new(state.name.clone(), *index),
-                    (Position::at(summary.start), origin),
-                );
+                let at = TopicPartition::new(state.name.clone(), *index);
+                local.insert(at, (Position::at(summary.start), origin));
             }
         }
         Some(local)

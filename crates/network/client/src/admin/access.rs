@@ -22,20 +22,16 @@ impl Client {
     /// # Errors
     /// The cluster's error.
     pub async fn acls(&self, filter: Option<(i8, &str, i8)>) -> Result<Vec<DescribeAclsResource>, Error> {
-        let request = |_| {
-            DescribeAclsRequest::default()
-                .with_resource_type_filter(filter.map_or(ANY, |(kind, ..)| kind))
-                .with_resource_name_filter(filter.map(|(_, name, _)| text(name)))
-                .with_pattern_type_filter(filter.map_or(ANY, |(.., pattern)| pattern))
-                .with_principal_filter(None)
-                .with_host_filter(None)
-                .with_operation(ANY)
-                .with_permission_type(ANY)
-        };
-        self.call("describeAcls", Destination::Controller, request, |_, response| {
-            Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.resources)
-        })
-        .await
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(filter.map_or(ANY, |(kind, ..)| kind))
+            .with_resource_name_filter(filter.map(|(_, name, _)| text(name)))
+            .with_pattern_type_filter(filter.map_or(ANY, |(.., pattern)| pattern))
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let response = self.send("describeAcls", Destination::Controller, request).await?;
+        Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.resources)
     }
 
     /// Adds ACLs.
@@ -43,14 +39,9 @@ impl Client {
     /// # Errors
     /// The cluster's first error.
     pub async fn create_acls(&self, acls: Vec<AclCreation>) -> Result<(), Error> {
-        let request = |_| CreateAclsRequest::default().with_creations(acls.clone());
-        self.call("createAcls", Destination::Controller, request, |_, response| {
-            response
-                .results
-                .iter()
-                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        })
-        .await
+        let request = CreateAclsRequest::default().with_creations(acls);
+        let response = self.send("createAcls", Destination::Controller, request).await?;
+        response.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
     }
 
     /// Removes the ACLs that match a filter. Returns their number.
@@ -58,17 +49,15 @@ impl Client {
     /// # Errors
     /// The cluster's first error.
     pub async fn delete_acls(&self, filters: Vec<DeleteAclsFilter>) -> Result<usize, Error> {
-        let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-        self.call("deleteAcls", Destination::Controller, request, |_, response| {
-            for result in &response.filter_results {
-                Error::check(result.error_code, result.error_message.as_deref())?;
-                for acl in &result.matching_acls {
-                    Error::check(acl.error_code, acl.error_message.as_deref())?;
-                }
+        let request = DeleteAclsRequest::default().with_filters(filters);
+        let response = self.send("deleteAcls", Destination::Controller, request).await?;
+        for result in &response.filter_results {
+            Error::check(result.error_code, result.error_message.as_deref())?;
+            for acl in &result.matching_acls {
+                Error::check(acl.error_code, acl.error_message.as_deref())?;
             }
-            Ok(response.filter_results.iter().map(|result| result.matching_acls.len()).sum())
-        })
-        .await
+        }
+        Ok(response.filter_results.iter().map(|result| result.matching_acls.len()).sum())
     }
 
     /// Returns the named SCRAM users, each with its own error code. If `names` is empty, returns all users.
@@ -76,14 +65,10 @@ impl Client {
     /// # Errors
     /// The cluster's error for the whole request.
     pub async fn users(&self, names: &[String]) -> Result<Vec<DescribeUserScramCredentialsResult>, Error> {
-        let request = |_| {
-            let users = names.iter().map(|name| UserName::default().with_name(text(name)));
-            DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
-        };
-        self.call("describeUserScramCredentials", Destination::Any, request, |_, response| {
-            Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.results)
-        })
-        .await
+        let users = names.iter().map(|name| UserName::default().with_name(text(name)));
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
+        let response = self.send("describeUserScramCredentials", Destination::Any, request).await?;
+        Error::check(response.error_code, response.error_message.as_deref()).map(|()| response.results)
     }
 
     /// Sets and removes credentials for SCRAM.
@@ -91,14 +76,8 @@ impl Client {
     /// # Errors
     /// The cluster's first error.
     pub async fn alter_users(&self, changes: AlterUserScramCredentialsRequest) -> Result<(), Error> {
-        let request = |_| changes.clone();
-        self.call("alterUserScramCredentials", Destination::Controller, request, |_, response| {
-            response
-                .results
-                .iter()
-                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        })
-        .await
+        let response = self.send("alterUserScramCredentials", Destination::Controller, changes).await?;
+        response.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
     }
 
     /// Returns the quotas of the entities that have exactly the filter's components, or all quotas if there
@@ -110,16 +89,12 @@ impl Client {
         &self,
         filter: Option<Vec<ComponentData>>,
     ) -> Result<Vec<describe_client_quotas_response::EntryData>, Error> {
-        let request = |_| {
-            DescribeClientQuotasRequest::default()
-                .with_components(filter.clone().unwrap_or_default())
-                .with_strict(filter.is_some())
-        };
-        self.call("describeClientQuotas", Destination::Any, request, |_, response| {
-            Error::check(response.error_code, response.error_message.as_deref())?;
-            Ok(response.entries.unwrap_or_default())
-        })
-        .await
+        let request = DescribeClientQuotasRequest::default()
+            .with_strict(filter.is_some())
+            .with_components(filter.unwrap_or_default());
+        let response = self.send("describeClientQuotas", Destination::Any, request).await?;
+        Error::check(response.error_code, response.error_message.as_deref())?;
+        Ok(response.entries.unwrap_or_default())
     }
 
     /// Changes the quotas of one entity.
@@ -127,13 +102,8 @@ impl Client {
     /// # Errors
     /// The cluster's error.
     pub async fn alter_quotas(&self, entry: alter_client_quotas_request::EntryData) -> Result<(), Error> {
-        let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-        self.call("alterClientQuotas", Destination::Controller, request, |_, response| {
-            response
-                .entries
-                .iter()
-                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        })
-        .await
+        let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+        let response = self.send("alterClientQuotas", Destination::Controller, request).await?;
+        response.entries.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
     }
 }

@@ -13,7 +13,7 @@ use ottla_codec::messages::{
 use ottla_types::ErrorCode;
 
 use super::text;
-use crate::{CallError as _, Client, Destination, Error};
+use crate::{Client, Destination, Error};
 
 /// Maximum number of topics in one IncrementalAlterConfigs request. Larger changes are split.
 const MAX_TOPICS: usize = 200;

@@ -3,20 +3,17 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
-        ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
-        consumer_group_describe_response as modern, describe_groups_response as classic,
-        offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-        offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
-        offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
-    },
+use ottla_codec::messages::{
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    consumer_group_describe_response as modern,
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
+    offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics},
 };
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
-use super::{by_topic, text, topic_name};
+use super::{by_topic, partitions_of, text, topic_name};
 use crate::{Action, Client, Destination, Error, Node};
 
 /// A group as returned by ListGroups.
@@ -50,7 +47,7 @@ pub struct Group {
 }
 
 /// A member of a consumer group.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// Member id.
     pub id: String,
@@ -98,16 +95,14 @@ impl Client {
     /// Returns the coordinator of a key. `kind` is 0 for a group id, and 1 for a transactional id.
     pub(super) async fn find_coordinator(&self, kind: i8, key: &str) -> Result<Node, Error> {
         let request =
-            |_| FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
-        self.call("findCoordinator", Destination::Any, request, |_, response| {
-            let Some(coordinator) = response.coordinators.first() else {
-                return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
-            };
-            Error::check(coordinator.error_code, coordinator.error_message.as_deref())?;
-            let address = (coordinator.host.as_str().into(), u16::try_from(coordinator.port).unwrap_or(0));
-            Ok(Node { id: coordinator.node_id.0, address, rack: None, fenced: false })
-        })
-        .await
+            FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
+        let response = self.send("findCoordinator", Destination::Any, request).await?;
+        let Some(coordinator) = response.coordinators.first() else {
+            return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
+        };
+        Error::check(coordinator.error_code, coordinator.error_message.as_deref())?;
+        let address = (coordinator.host.as_str().into(), u16::try_from(coordinator.port).unwrap_or(0));
+        Ok(Node { id: coordinator.node_id.0, address, rack: None, fenced: false })
     }
 
     /// Returns the consumer groups of all brokers. An empty filter matches everything.
@@ -147,7 +142,7 @@ impl Client {
                     state: group.group_state.to_string(),
                     protocol: group.protocol_type.to_string(),
                 });
-                Ok::<_, Error>(listed.collect::<Vec<_>>())
+                Ok(listed.collect::<Vec<_>>())
             });
             groups.extend(listings.await?);
         }
@@ -161,18 +156,7 @@ impl Client {
     pub fn consumer_group<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Group, Error>> {
         Box::pin(async move {
             let coordinator = self.coordinator(id).await?;
-            let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-            let described = self.call::<_, _, Error>(
-                "describeConsumerGroups",
-                Destination::Group(id),
-                request,
-                |_, response| {
-                    let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
-                    Error::check(group.error_code, group.error_message.as_deref())?;
-                    Ok(modern_group(group, coordinator.clone()))
-                },
-            );
-            let first_error = match described.await {
+            let first_error = match self.modern_group(id, &coordinator).await {
                 Err(error)
                     if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
                         .contains(&error.code()) =>
@@ -181,21 +165,67 @@ impl Client {
                 }
                 described => return described,
             };
-            let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
-            let described =
-                self.call("describeConsumerGroups", Destination::Group(id), request, |_, response| {
-                    let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
-                    Error::check(group.error_code, group.error_message.as_deref())?;
-                    if !["", "consumer"].contains(&group.protocol_type.as_str()) {
-                        let protocol = group.protocol_type.to_string();
-                        return Err(Error::NoConsumerGroup { group: id.to_owned(), protocol });
-                    }
-                    Ok(classic_group(group, coordinator.clone()))
-                });
             // If both requests fail with the same code, the first has the more helpful message.
-            described
-                .await
-                .map_err(|error| if error.code() == first_error.code() { first_error } else { error })
+            let described = self.classic_group(id, coordinator).await;
+            described.map_err(|error| if error.code() == first_error.code() { first_error } else { error })
+        })
+    }
+
+    async fn modern_group(&self, id: &str, coordinator: &Node) -> Result<Group, Error> {
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+        let response = self.send("describeConsumerGroups", Destination::Group(id), request).await?;
+        let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
+        Error::check(group.error_code, group.error_message.as_deref())?;
+        let partitions = |assignment: &modern::Assignment| -> Vec<TopicPartition> {
+            let topics = assignment.topic_partitions.iter();
+            topics.flat_map(|topic| partitions_of(&topic.topic_name, &topic.partitions)).collect()
+        };
+        let members = group.members.into_iter().map(|member| Member {
+            assignment: partitions(&member.assignment),
+            target: partitions(&member.target_assignment),
+            id: member.member_id.to_string(),
+            instance: member.instance_id.map(|id| id.to_string()),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            epoch: Some(member.member_epoch),
+            upgraded: (member.member_type != -1).then_some(member.member_type == 1),
+        });
+        Ok(Group {
+            members: members.collect(),
+            id: group.group_id.to_string(),
+            coordinator: coordinator.clone(),
+            state: group.group_state.to_string(),
+            assignor: group.assignor_name.to_string(),
+            epochs: Some((group.group_epoch, group.assignment_epoch)),
+        })
+    }
+
+    async fn classic_group(&self, id: &str, coordinator: Node) -> Result<Group, Error> {
+        let request = DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
+        let response = self.send("describeConsumerGroups", Destination::Group(id), request).await?;
+        let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
+        Error::check(group.error_code, group.error_message.as_deref())?;
+        if !["", "consumer"].contains(&group.protocol_type.as_str()) {
+            return Err(Error::NoConsumerGroup {
+                group: id.to_owned(),
+                protocol: group.protocol_type.to_string(),
+            });
+        }
+        let members = group.members.into_iter().map(|member| Member {
+            assignment: assigned(member.member_assignment),
+            id: member.member_id.to_string(),
+            instance: member.group_instance_id.map(|id| id.to_string()),
+            client_id: member.client_id.to_string(),
+            host: member.client_host.to_string(),
+            ..Member::default()
+        });
+        Ok(Group {
+            members: members.collect(),
+            id: group.group_id.to_string(),
+            coordinator,
+            state: group.group_state.to_string(),
+            assignor: group.protocol_data.to_string(),
+            epochs: None,
         })
     }
 
@@ -238,32 +268,20 @@ impl Client {
         topics: Option<Vec<OffsetFetchRequestTopics>>,
     ) -> BoxFuture<'a, Result<OffsetsWithMetadata, Error>> {
         Box::pin(async move {
-            let request = |_| {
-                let request_group = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
-                OffsetFetchRequest::default().with_groups(vec![request_group.with_topics(topics.clone())])
-            };
-            self.call("offsetFetch", Destination::Group(group), request, |_, response| {
-                let mut offsets = BTreeMap::new();
-                for group in response.groups {
-                    Error::check(group.error_code, None)?;
-                    for topic in group.topics {
-                        for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0)
-                        {
-                            let committed = CommittedOffset {
-                                offset: partition.committed_offset,
-                                leader_epoch: Some(partition.committed_leader_epoch)
-                                    .filter(|epoch| *epoch >= 0),
-                            };
-                            offsets.insert(
-                                TopicPartition::new(topic.name.as_str(), partition.partition_index),
-                                (committed, partition.metadata.as_deref().unwrap_or_default().to_owned()),
-                            );
-                        }
-                    }
+            let wanted = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
+            let request = OffsetFetchRequest::default().with_groups(vec![wanted.with_topics(topics)]);
+            let response = self.send("offsetFetch", Destination::Group(group), request).await?;
+            response.groups.iter().try_for_each(|group| Error::check(group.error_code, None))?;
+            let mut offsets = BTreeMap::new();
+            for topic in response.groups.into_iter().flat_map(|group| group.topics) {
+                for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                    let leader_epoch = Some(one.committed_leader_epoch).filter(|epoch| *epoch >= 0);
+                    let committed = CommittedOffset { offset: one.committed_offset, leader_epoch };
+                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                    offsets.insert(at, (committed, one.metadata.as_deref().unwrap_or_default().to_owned()));
                 }
-                Ok(offsets)
-            })
-            .await
+            }
+            Ok(offsets)
         })
     }
 
@@ -279,37 +297,30 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (member, generation) = member.unwrap_or(("", -1));
-            let request = |_| {
-                let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
-                    let partitions = partitions.into_iter().map(|partition| {
-                        let offset = offsets[&TopicPartition::new(topic, partition)];
-                        let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
-                        commit.with_committed_offset(offset)
-                    });
-                    let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
-                    commits.with_partitions(partitions.collect())
+            let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
+                let partitions = partitions.into_iter().map(|partition| {
+                    let offset = offsets[&TopicPartition::new(topic, partition)];
+                    let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
+                    commit.with_committed_offset(offset)
                 });
-                OffsetCommitRequest::default()
-                    .with_group_id(text(group).into())
-                    .with_member_id(text(member))
-                    .with_generation_id_or_member_epoch(generation)
-                    .with_topics(topics.collect())
-            };
-            self.call("offsetCommit", Destination::Group(group), request, |_, response| {
-                let results = response.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
-                    partitions.map(|partition| {
-                        (
-                            TopicPartition::new(topic.name.as_str(), partition.partition_index),
-                            ErrorCode(partition.error_code),
-                        )
-                    })
-                });
-                let failed: Vec<_> = results.collect();
-                let Some(&(_, code)) = failed.first() else { return Ok(()) };
-                Err(Action::Commit(failed).failed(code))
-            })
-            .await
+                let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
+                commits.with_partitions(partitions.collect())
+            });
+            let request = OffsetCommitRequest::default()
+                .with_group_id(text(group).into())
+                .with_member_id(text(member))
+                .with_generation_id_or_member_epoch(generation)
+                .with_topics(topics.collect());
+            let response = self.send("offsetCommit", Destination::Group(group), request).await?;
+            let mut failed = Vec::new();
+            for topic in &response.topics {
+                for one in topic.partitions.iter().filter(|one| one.error_code != 0) {
+                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                    failed.push((at, ErrorCode(one.error_code)));
+                }
+            }
+            let Some(&(_, code)) = failed.first() else { return Ok(()) };
+            Err(Action::Commit(failed).failed(code))
         })
     }
 
@@ -318,11 +329,9 @@ impl Client {
     /// # Errors
     /// The coordinator's error.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
-        let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
-        self.call("deleteGroups", Destination::Group(group), request, |_, response| {
-            response.results.iter().try_for_each(|result| Error::check(result.error_code, None))
-        })
-        .await
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
+        let response = self.send("deleteGroups", Destination::Group(group), request).await?;
+        response.results.iter().try_for_each(|result| Error::check(result.error_code, None))
     }
 
     /// Deletes committed offsets of a group. Returns the error code of each partition.
@@ -334,84 +343,27 @@ impl Client {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, Error> {
-        let request = |_| {
-            let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
-                let partition = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
-                let request_topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic));
-                request_topic.with_partitions(partitions.into_iter().map(partition).collect())
-            });
-            OffsetDeleteRequest::default().with_group_id(text(group).into()).with_topics(topics.collect())
-        };
-        self.call("offsetDelete", Destination::Group(group), request, |_, response| {
-            Error::check(response.error_code, None)?;
-            let results = response.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|partition| {
-                    let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                    (at, ErrorCode(partition.error_code))
-                })
-            });
-            Ok(results.collect_tree())
-        })
-        .await
+        let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
+            let partition = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
+            let request_topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic));
+            request_topic.with_partitions(partitions.into_iter().map(partition).collect())
+        });
+        let request =
+            OffsetDeleteRequest::default().with_group_id(text(group).into()).with_topics(topics.collect());
+        let response = self.send("offsetDelete", Destination::Group(group), request).await?;
+        Error::check(response.error_code, None)?;
+        let results = response.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| {
+                let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                (at, ErrorCode(partition.error_code))
+            })
+        });
+        Ok(results.collect_tree())
     }
 }
 
 pub(super) fn group_not_found(id: &str) -> Error {
     Action::FindGroup(id.to_owned()).failed(ErrorCode::GROUP_ID_NOT_FOUND)
-}
-
-fn optional(text: Option<StrBytes>) -> Option<String> {
-    text.map(|text| text.to_string())
-}
-
-fn modern_group(group: modern::DescribedGroup, coordinator: Node) -> Group {
-    let partitions = |assignment: &modern::Assignment| -> Vec<TopicPartition> {
-        let topics = assignment.topic_partitions.iter();
-        topics
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|index| TopicPartition::new(topic.topic_name.as_str(), *index))
-            })
-            .collect()
-    };
-    let members = group.members.into_iter().map(|member| Member {
-        assignment: partitions(&member.assignment),
-        target: partitions(&member.target_assignment),
-        id: member.member_id.to_string(),
-        instance: optional(member.instance_id),
-        client_id: member.client_id.to_string(),
-        host: member.client_host.to_string(),
-        epoch: Some(member.member_epoch),
-        upgraded: (member.member_type != -1).then_some(member.member_type == 1),
-    });
-    Group {
-        members: members.collect(),
-        id: group.group_id.to_string(),
-        coordinator,
-        state: group.group_state.to_string(),
-        assignor: group.assignor_name.to_string(),
-        epochs: Some((group.group_epoch, group.assignment_epoch)),
-    }
-}
-
-fn classic_group(group: classic::DescribedGroup, coordinator: Node) -> Group {
-    let members = group.members.into_iter().map(|member| Member {
-        assignment: assigned(member.member_assignment),
-        target: Vec::new(),
-        id: member.member_id.to_string(),
-        instance: optional(member.group_instance_id),
-        client_id: member.client_id.to_string(),
-        host: member.client_host.to_string(),
-        epoch: None,
-        upgraded: None,
-    });
-    Group {
-        members: members.collect(),
-        id: group.group_id.to_string(),
-        coordinator,
-        state: group.group_state.to_string(),
-        assignor: group.protocol_data.to_string(),
-        epochs: None,
-    }
 }
 
 /// Decodes the assignment of a member of the classic protocol. Members can send anything, so malformed bytes

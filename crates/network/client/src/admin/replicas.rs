@@ -14,7 +14,7 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, ids, text, topic_name};
-use crate::{CallError as _, Client, Destination, Error};
+use crate::{Client, Destination, Error};
 
 /// Milliseconds that the controller may take for a request about reassignments.
 const REASSIGN_TIMEOUT: i32 = 30_000;
@@ -63,23 +63,20 @@ impl Client {
     /// # Errors
     /// The cluster's error.
     pub async fn reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>, Error> {
-        let request = |_| {
-            ListPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT).with_topics(None)
-        };
-        self.call("listPartitionReassignments", Destination::Controller, request, |_, response| {
-            Error::check(response.error_code, response.error_message.as_deref())?;
-            let mut running = BTreeMap::new();
-            for topic in &response.topics {
-                for one in &topic.partitions {
-                    let adding = ids(&one.adding_replicas);
-                    let removing = ids(&one.removing_replicas);
-                    let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
-                    running.insert(at, Reassignment { replicas: ids(&one.replicas), adding, removing });
-                }
+        let request =
+            ListPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT).with_topics(None);
+        let response = self.send("listPartitionReassignments", Destination::Controller, request).await?;
+        Error::check(response.error_code, response.error_message.as_deref())?;
+        let mut running = BTreeMap::new();
+        for topic in &response.topics {
+            for one in &topic.partitions {
+                let adding = ids(&one.adding_replicas);
+                let removing = ids(&one.removing_replicas);
+                let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
+                running.insert(at, Reassignment { replicas: ids(&one.replicas), adding, removing });
             }
-            Ok(running)
-        })
-        .await
+        }
+        Ok(running)
     }
 
     /// Starts reassignments. An empty list of replicas cancels one.
@@ -146,20 +143,16 @@ impl Client {
         broker: NodeId,
         partitions: Option<&[&TopicPartition]>,
     ) -> Result<Vec<DescribeLogDirsResult>, Error> {
-        let request = |_| {
-            let topics = partitions.map(|partitions| {
-                let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
-                    DescribableLogDirTopic::default().with_topic(topic_name(topic)).with_partitions(indexes)
-                });
-                topics.collect()
+        let topics = partitions.map(|partitions| {
+            let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
+                DescribableLogDirTopic::default().with_topic(topic_name(topic)).with_partitions(indexes)
             });
-            DescribeLogDirsRequest::default().with_topics(topics)
-        };
+            topics.collect()
+        });
+        let request = DescribeLogDirsRequest::default().with_topics(topics);
         let name = if partitions.is_some() { "describeReplicaLogDirs" } else { "describeLogDirs" };
-        self.call(name, Destination::Node(broker), request, |_, response| {
-            Error::check(response.error_code, None).map(|()| response.results)
-        })
-        .await
+        let response = self.send(name, Destination::Node(broker), request).await?;
+        Error::check(response.error_code, None).map(|()| response.results)
     }
 
     /// Moves replicas of a broker to the log directories with these paths. For a replica that the broker does
@@ -177,26 +170,22 @@ impl Client {
         for (at, dir) in moves {
             dirs.entry(dir).or_default().push(at);
         }
-        let request = |_| {
-            let dirs = dirs.iter().map(|(dir, partitions)| {
-                let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
-                    AlterReplicaLogDirTopic::default().with_name(topic_name(topic)).with_partitions(indexes)
-                });
-                AlterReplicaLogDir::default().with_path(text(dir)).with_topics(topics.collect())
+        let dirs = dirs.iter().map(|(dir, partitions)| {
+            let topics = by_topic(partitions.iter().copied()).into_iter().map(|(topic, indexes)| {
+                AlterReplicaLogDirTopic::default().with_name(topic_name(topic)).with_partitions(indexes)
             });
-            AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
-        };
-        self.call("alterReplicaLogDirs", Destination::Node(broker), request, |_, response| {
-            let mut outcomes = PartitionResults::new();
-            for topic in &response.results {
-                for one in &topic.partitions {
-                    let at = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
-                    outcomes.push((at, Error::check(one.error_code, None)));
-                }
+            AlterReplicaLogDir::default().with_path(text(dir)).with_topics(topics.collect())
+        });
+        let request = AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect());
+        let response = self.send("alterReplicaLogDirs", Destination::Node(broker), request).await?;
+        let mut outcomes = PartitionResults::new();
+        for topic in &response.results {
+            for one in &topic.partitions {
+                let at = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
+                outcomes.push((at, Error::check(one.error_code, None)));
             }
-            Ok(outcomes)
-        })
-        .await
+        }
+        Ok(outcomes)
     }
 
     /// Elects the leaders of these partitions, or of all.
@@ -208,27 +197,23 @@ impl Client {
         kind: Election,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<PartitionResults, Error> {
-        let request = |_| {
-            let topics = partitions.map(|partitions| {
-                let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
-                    TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(indexes)
-                });
-                topics.collect()
+        let topics = partitions.map(|partitions| {
+            let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
+                TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(indexes)
             });
-            let request = ElectLeadersRequest::default().with_election_type(kind as i8);
-            request.with_timeout_ms(ELECT_TIMEOUT).with_topic_partitions(topics)
-        };
-        self.call("electLeaders", Destination::Controller, request, |_, response| {
-            Error::check(response.error_code, None)?;
-            let mut outcomes = PartitionResults::new();
-            for topic in &response.replica_election_results {
-                for one in &topic.partition_result {
-                    let at = TopicPartition::new(topic.topic.as_str(), one.partition_id);
-                    outcomes.push((at, Error::check(one.error_code, one.error_message.as_deref())));
-                }
+            topics.collect()
+        });
+        let request = ElectLeadersRequest::default().with_election_type(kind as i8);
+        let request = request.with_timeout_ms(ELECT_TIMEOUT).with_topic_partitions(topics);
+        let response = self.send("electLeaders", Destination::Controller, request).await?;
+        Error::check(response.error_code, None)?;
+        let mut outcomes = PartitionResults::new();
+        for topic in &response.replica_election_results {
+            for one in &topic.partition_result {
+                let at = TopicPartition::new(topic.topic.as_str(), one.partition_id);
+                outcomes.push((at, Error::check(one.error_code, one.error_message.as_deref())));
             }
-            Ok(outcomes)
-        })
-        .await
+        }
+        Ok(outcomes)
     }
 }

@@ -37,13 +37,11 @@ impl Client {
     /// # Errors
     /// The group does not exist or has another type, or the cluster's error.
     pub async fn share_group(&self, id: &str) -> Result<ShareGroup, Error> {
-        let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeShareGroups", Destination::Group(id), request, |_, response| {
-            let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
-            Error::check(group.error_code, group.error_message.as_deref())?;
-            Ok(group)
-        })
-        .await
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+        let response = self.send("describeShareGroups", Destination::Group(id), request).await?;
+        let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
+        Error::check(group.error_code, group.error_message.as_deref())?;
+        Ok(group)
     }
 
     /// Returns the progress of a share group in all its partitions. Partitions with an error are left out.
@@ -98,35 +96,31 @@ impl Client {
         id: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), Error> {
-        let request = |_| {
-            let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
-                let partitions = partitions.into_iter().map(|index| {
-                    let entry = AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
-                    entry.with_start_offset(offsets[&TopicPartition::new(topic, index)])
-                });
-                let entry = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
-                entry.with_partitions(partitions.collect())
+        let topics = by_topic(offsets.keys()).into_iter().map(|(topic, partitions)| {
+            let partitions = partitions.into_iter().map(|index| {
+                let entry = AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
+                entry.with_start_offset(offsets[&TopicPartition::new(topic, index)])
             });
-            AlterShareGroupOffsetsRequest::default()
-                .with_group_id(text(id).into())
-                .with_topics(topics.collect())
-        };
-        self.call("alterShareGroupOffsets", Destination::Group(id), request, |_, response| {
-            let mut codes: BTreeMap<TopicPartition, i16> =
-                offsets.keys().map(|at| (at.clone(), response.error_code)).collect_tree();
-            let topics = if response.error_code == 0 { &response.responses[..] } else { &[] };
-            for topic in topics {
-                for partition in &topic.partitions {
-                    let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                    codes.insert(at, partition.error_code);
-                }
+            let entry = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
+            entry.with_partitions(partitions.collect())
+        });
+        let request = AlterShareGroupOffsetsRequest::default()
+            .with_group_id(text(id).into())
+            .with_topics(topics.collect());
+        let response = self.send("alterShareGroupOffsets", Destination::Group(id), request).await?;
+        let mut codes: BTreeMap<TopicPartition, i16> =
+            offsets.keys().map(|at| (at.clone(), response.error_code)).collect_tree();
+        let topics = if response.error_code == 0 { &response.responses[..] } else { &[] };
+        for topic in topics {
+            for partition in &topic.partitions {
+                let at = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                codes.insert(at, partition.error_code);
             }
-            let failed = codes.into_iter().filter(|(_, code)| *code != 0);
-            let failed: Vec<_> = failed.map(|(at, code)| (at, ErrorCode(code))).collect();
-            let Some(&(_, code)) = failed.first() else { return Ok(()) };
-            Err(Action::SetStartOffsets(failed).failed(code))
-        })
-        .await
+        }
+        let failed = codes.into_iter().filter(|(_, code)| *code != 0);
+        let failed: Vec<_> = failed.map(|(at, code)| (at, ErrorCode(code))).collect();
+        let Some(&(_, code)) = failed.first() else { return Ok(()) };
+        Err(Action::SetStartOffsets(failed).failed(code))
     }
 
     /// Deletes the state of topics in a share group without members. Returns the error of each topic that

@@ -40,21 +40,19 @@ impl Client {
     /// # Errors
     /// The group does not exist, has another type or no topology, or the cluster's error.
     pub async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Error> {
-        let request = |_| StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeStreamsGroups", Destination::Group(id), request, |_, response| {
-            let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
-            Error::check(group.error_code, group.error_message.as_deref())?;
-            let topology = group.topology.ok_or_else(|| Error::NoTopology { group: id.to_owned() })?;
-            Ok(StreamsGroup {
-                id: id.to_owned(),
-                state: group.group_state.to_string(),
-                epoch: group.group_epoch,
-                target_epoch: group.assignment_epoch,
-                topology_epoch: topology.epoch,
-                subtopologies: topology.subtopologies.unwrap_or_default(),
-                members: group.members,
-            })
+        let request = StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
+        let response = self.send("describeStreamsGroups", Destination::Group(id), request).await?;
+        let group = response.groups.into_iter().next().ok_or_else(|| group_not_found(id))?;
+        Error::check(group.error_code, group.error_message.as_deref())?;
+        let topology = group.topology.ok_or_else(|| Error::NoTopology { group: id.to_owned() })?;
+        Ok(StreamsGroup {
+            id: id.to_owned(),
+            state: group.group_state.to_string(),
+            epoch: group.group_epoch,
+            target_epoch: group.assignment_epoch,
+            topology_epoch: topology.epoch,
+            subtopologies: topology.subtopologies.unwrap_or_default(),
+            members: group.members,
         })
-        .await
     }
 }

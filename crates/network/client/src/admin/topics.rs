@@ -12,10 +12,10 @@ use ottla_codec::messages::{
     describe_topic_partitions_request::{Cursor, TopicRequest},
     metadata_request::MetadataRequestTopic,
 };
-use ottla_types::{ErrorCode, NodeId, SharedSort as _, TopicId};
+use ottla_types::{ErrorCode, NodeId, SharedSort as _, TopicId, TopicPartition};
 
 use super::{ids, text, topic_name};
-use crate::{Action, CallError, Client, Destination, Error};
+use crate::{Action, Client, Destination, Error};
 
 /// Milliseconds that the controller may take to delete topics.
 const DELETE_TIMEOUT: i32 = 30_000;
@@ -50,6 +50,13 @@ pub struct Partition {
     pub last_known_elr: Option<Vec<NodeId>>,
 }
 
+impl Topic {
+    /// Returns each partition with the name of this topic.
+    pub fn named_partitions(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
+        self.partitions.iter().map(|one| (TopicPartition::new(self.name.as_str(), one.index), one))
+    }
+}
+
 /// Returns a topic for CreateTopics. If `partitions` or `replicas` is -1, the controller chooses the number.
 pub fn new_topic(
     name: &str,
@@ -71,16 +78,21 @@ impl Client {
     /// The cluster's error.
     pub fn topics(&self) -> BoxFuture<'_, Result<Vec<Topic>, Error>> {
         Box::pin(async move {
-            let request =
-                |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-            let mut topics: Vec<Topic> = self
-                .call("listTopics", Destination::Any, request, |_, response| {
-                    Ok::<_, Error>(from_metadata(response).into_iter().map(|(_, topic)| topic).collect())
-                })
-                .await?;
+            let mut topics =
+                Vec::from_iter(self.metadata("listTopics", None).await?.into_iter().map(|it| it.1));
             topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Ok(topics)
         })
+    }
+
+    /// Returns these topics or all, each with its error code. Does not auto-create topics.
+    async fn metadata(
+        &self,
+        call: &str,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Result<Vec<(i16, Topic)>, Error> {
+        let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false);
+        self.send(call, Destination::Any, request).await.map(from_metadata)
     }
 
     /// Returns a result for each of these topics, in any order. Does not auto-create topics.
@@ -88,18 +100,11 @@ impl Client {
     /// # Errors
     /// No broker answers.
     pub async fn named_topics(&self, names: &[&str]) -> Result<Vec<Result<Topic, Error>>, Error> {
-        let request = |_| {
-            let wanted =
-                names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-            MetadataRequest::default()
-                .with_topics(Some(wanted.collect()))
-                .with_allow_auto_topic_creation(false)
-        };
-        let checked = |(code, topic)| Error::check(code, None).map(|()| topic);
-        self.call("metadata", Destination::Any, request, |_, response| {
-            Ok(from_metadata(response).into_iter().map(checked).collect())
-        })
-        .await
+        let wanted =
+            names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+        let wanted = Some(wanted.collect());
+        let topics = self.metadata("metadata", wanted).await?;
+        Ok(topics.into_iter().map(|(code, topic)| Error::check(code, None).map(|()| topic)).collect())
     }
 
     /// Returns the leaders of all partitions of a topic, which the brokers may auto-create. Waits until all
@@ -149,12 +154,9 @@ impl Client {
     /// # Errors
     /// The cluster's error.
     pub async fn create_topic(&self, topic: CreatableTopic, timeout_ms: i32) -> Result<(), Error> {
-        let request =
-            |_| CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(timeout_ms);
-        self.call("createTopics", Destination::Controller, request, |_, response| {
-            response.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        })
-        .await
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(timeout_ms);
+        let response = self.send("createTopics", Destination::Controller, request).await?;
+        response.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
     }
 
     /// Adds partitions to topics. The controller may take `timeout_ms` milliseconds.
@@ -166,15 +168,9 @@ impl Client {
         topics: Vec<CreatePartitionsTopic>,
         timeout_ms: i32,
     ) -> Result<(), Error> {
-        let request =
-            |_| CreatePartitionsRequest::default().with_topics(topics.clone()).with_timeout_ms(timeout_ms);
-        self.call("createPartitions", Destination::Controller, request, |_, response| {
-            response
-                .results
-                .iter()
-                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        })
-        .await
+        let request = CreatePartitionsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
+        let response = self.send("createPartitions", Destination::Controller, request).await?;
+        response.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
     }
 
     /// Raises the number of partitions of a topic to `count`, and lets the controller place the new ones.
@@ -215,14 +211,8 @@ impl Client {
     /// # Errors
     /// The topic does not exist, or the cluster's error.
     pub async fn topic_by_id(&self, id: TopicId) -> Result<Topic, Error> {
-        let request = |_| {
-            let wanted = MetadataRequestTopic::default().with_topic_id(id.0).with_name(None);
-            MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false)
-        };
-        let found = self.call("describeTopicsWithIds", Destination::Any, request, |_, response| {
-            Ok::<_, Error>(from_metadata(response))
-        });
-        match found.await?.pop() {
+        let wanted = MetadataRequestTopic::default().with_topic_id(id.0).with_name(None);
+        match self.metadata("describeTopicsWithIds", Some(vec![wanted])).await?.pop() {
             Some((0, topic)) if !topic.name.is_empty() => Ok(topic),
             Some((code, topic)) if !topic.name.is_empty() => Err(Error::from_code(ErrorCode(code), None)),
             _ => Err(Action::FindTopic(id).failed(ErrorCode::UNKNOWN_TOPIC_ID)),
@@ -245,20 +235,15 @@ impl Client {
             loop {
                 // Topics before the cursor are complete.
                 let from = cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
-                let remaining: Vec<_> = names.iter().filter(|name| name.as_str() >= from).collect();
-                let request = |_| {
-                    let topics =
-                        remaining.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
-                    DescribeTopicPartitionsRequest::default()
-                        .with_topics(topics.collect())
-                        .with_response_partition_limit(limit)
-                        .with_cursor(cursor.clone())
-                };
-                let (page, next) = self
-                    .call("describeTopicPartitions", Destination::Any, request, |_, response| {
-                        from_describe_response(response)
-                    })
-                    .await?;
+                let remaining = names.iter().filter(|name| name.as_str() >= from);
+                let wanted =
+                    remaining.map(|name| TopicRequest::default().with_name(topic_name(name))).collect();
+                let request = DescribeTopicPartitionsRequest::default()
+                    .with_topics(wanted)
+                    .with_response_partition_limit(limit)
+                    .with_cursor(cursor);
+                let response = self.send("describeTopicPartitions", Destination::Any, request).await?;
+                let (page, next) = from_describe_response(response)?;
                 for topic in page {
                     match topics.last_mut().filter(|last| last.name == topic.name) {
                         Some(last) => last.partitions.extend(topic.partitions),

@@ -14,7 +14,7 @@ use ottla_codec::messages::{
 };
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::{by_topic, text, topic_name};
+use super::{by_topic, partitions_of, text, topic_name};
 use crate::{Action, Client, Destination, Error};
 
 /// The FindCoordinator key type for transaction coordinators.
@@ -57,9 +57,7 @@ pub fn is_overdue(producer: &ProducerState, now_ms: i64, timeout_ms: i64) -> boo
 
 /// Returns the partitions that a transaction has written to and not yet ended on.
 pub fn transaction_partitions(state: &TransactionState) -> impl Iterator<Item = TopicPartition> {
-    state.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
-    })
+    state.topics.iter().flat_map(|topic| partitions_of(&topic.topic, &topic.partitions))
 }
 
 impl Client {
@@ -92,18 +90,13 @@ impl Client {
     pub async fn transactions(&self, filter: &TransactionFilter) -> Result<Vec<(NodeId, Listing)>, Error> {
         let mut listings = Vec::new();
         for node in self.cluster().await?.nodes {
-            let request = |_| {
-                let producers = filter.producers.iter().map(|id| (*id).into()).collect();
-                let request = ListTransactionsRequest::default().with_producer_id_filters(producers);
-                let request = request.with_duration_filter(filter.duration.unwrap_or(-1));
-                request.with_transactional_id_pattern(filter.pattern.as_deref().map(text))
-            };
-            let response =
-                self.call("listTransactions", Destination::Node(node.id), request, |_, response| {
-                    Action::ListTransactions(node.id).check(response.error_code, &[])?;
-                    Ok::<_, Error>(response.transaction_states)
-                });
-            listings.extend(response.await?.into_iter().map(|listing| (node.id, listing)));
+            let producers = filter.producers.iter().map(|id| (*id).into()).collect();
+            let request = ListTransactionsRequest::default().with_producer_id_filters(producers);
+            let request = request.with_duration_filter(filter.duration.unwrap_or(-1));
+            let request = request.with_transactional_id_pattern(filter.pattern.as_deref().map(text));
+            let response = self.send("listTransactions", Destination::Node(node.id), request).await?;
+            Action::ListTransactions(node.id).check(response.error_code, &[])?;
+            listings.extend(response.transaction_states.into_iter().map(|listing| (node.id, listing)));
         }
         Ok(listings)
     }

@@ -59,6 +59,16 @@ async fn aborts_only_a_stalled_response_when_room_is_needed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn aborts_no_response_when_the_node_is_slow() {
+    let pool = BodyPool::new(1);
+    let chunks =
+        stream::iter(0..3).then(|_| sleep(MAX_STALL + CHECK_INTERVAL).map(|()| Bytes::from("chunk")));
+    let body = pool.send_chunks(chunks.boxed(), pool.reserve_now(1));
+    let (is_complete, reserved) = join(read_slowly(body, CHECK_INTERVAL), pool.reserve(&client(2), 1)).await;
+    assert!(is_complete && reserved.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn aborts_transfers_when_their_clients_trickle() {
     let pool = BodyPool::new(2 * MIB);
     let sizes = [vec![2 * SMALL_BODY_BYTES], vec![1; 30]].concat();

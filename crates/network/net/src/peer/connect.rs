@@ -4,12 +4,13 @@
 
 use std::{
     hash::{BuildHasher, RandomState},
+    io::ErrorKind,
     sync::Arc,
     time::Duration,
 };
 
 use ottla_service::spawn_job;
-use ottla_types::millis;
+use ottla_types::{Backoff, millis};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until},
@@ -21,6 +22,9 @@ use super::{Peer, PeerError, PeerShared, connection::PeerConnection, dns_warning
 const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Maximum jitter of the backoff, in percent. Same as in Kafka.
 const JITTER_PERCENT: u8 = 20;
+/// Minimum backoff after a connection was accepted and then closed, as by the proxy of a dead node. Such an
+/// attempt costs far more than a refused one. Kafka's controllers use the same limits.
+const CLOSED_BACKOFF: Backoff = Backoff::from_millis(50, 500);
 
 /// The attempts to connect since the last success.
 #[derive(Default)]
@@ -83,8 +87,21 @@ impl PeerShared {
         target.record_failure(options);
         // Each `RandomState` has new random keys.
         let random = RandomState::new().hash_one(());
-        let wait_ms = options.backoff.jittered_ms(attempts.failed, JITTER_PERCENT, random);
+        let mut wait_ms = options.backoff.jittered_ms(attempts.failed, JITTER_PERCENT, random);
+        if was_closed(error) {
+            wait_ms = wait_ms.max(CLOSED_BACKOFF.jittered_ms(attempts.failed, JITTER_PERCENT, random));
+        }
         attempts.failed = attempts.failed.saturating_add(1);
         attempts.not_before = Some(Instant::now() + millis(wait_ms));
+    }
+}
+
+/// True if the other side has closed the connection during the TLS handshake or the first requests.
+fn was_closed(error: &PeerError) -> bool {
+    match error {
+        PeerError::Connect(error) => {
+            matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
+        }
+        error => matches!(error, PeerError::Disconnected),
     }
 }

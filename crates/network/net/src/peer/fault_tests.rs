@@ -115,6 +115,25 @@ async fn until_served(peer: &Peer) {
 }
 
 #[tokio::test]
+async fn backs_off_when_a_proxy_closes_each_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("bound").port();
+    let peer = Peer::new("127.0.0.1", port, PeerOptions { backoff: Backoff::from_millis(1, 1), ..options() });
+    let mut connections = 0;
+    let proxy = async {
+        while listener.accept().await.is_ok() {
+            connections += 1;
+        }
+    };
+    let requests = async { while heartbeat(&peer).await.is_err() {} };
+    timeout(Duration::from_millis(500), futures::future::join(proxy, requests))
+        .await
+        .expect_err("nothing answers");
+    // The shortest waits are 40, 80, 160 and 320 ms. A busy machine only lengthens them.
+    assert!(connections <= 5, "{connections} connections");
+}
+
+#[tokio::test]
 async fn connects_when_the_setup_outlasts_each_request() {
     let slow = Duration::from_millis(300);
     let port = start(vec![Node { greeting: slow, ..Node::wanted() }]).await;

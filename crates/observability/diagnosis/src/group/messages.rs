@@ -22,6 +22,10 @@ use crate::{
     text::{count, duration, number, sentence},
 };
 
+/// The remedy for a consumer group without members.
+pub(super) const START_CONSUMERS: &str =
+    "Start its consumers, unless they assign partitions themselves. If it is out of use, delete it.";
+
 /// The data about one partition from which a finding is worded. Fields that the cause does not need may be
 /// empty.
 struct Evidence<'a> {
@@ -70,13 +74,8 @@ pub(super) fn finding(
 impl Evidence<'_> {
     /// Makes inspecting the waiting record the finding's suggested action.
     fn with_record(&self, finding: Finding) -> Finding {
-        Finding {
-            action: self
-                .position
-                .waiting_offset()
-                .map(|offset| SuggestedAction::Record(self.partition.clone(), offset)),
-            ..finding
-        }
+        let record = |offset| SuggestedAction::Record(self.partition.clone(), offset);
+        Finding { action: self.position.waiting_offset().map(record), ..finding }
     }
 
     /// Lowers the severity to a note while the waiting record is new, which gives members time to discover a
@@ -114,38 +113,25 @@ impl Evidence<'_> {
     }
 
     fn state_fails(&self) -> Finding {
-        let verb = if self.share_partition.load_error.is_some() { "load" } else { "store" };
-        let error = self
-            .share_partition
-            .load_error
-            .as_deref()
-            .or(self.share_partition.write_error.as_deref())
-            .unwrap_or_default();
-        Finding::new(
-            Critical,
-            "state fails",
-            format!("The queue cannot {verb} its state for {}.", self.partition),
-        )
-        .remedy(&format!("{} Check the partitions of __share_group_state.", sentence(error)))
+        let SharePartitionReport { load_error, write_error, .. } = self.share_partition;
+        let verb = if load_error.is_some() { "load" } else { "store" };
+        let error = sentence(load_error.as_deref().or(write_error.as_deref()).unwrap_or_default());
+        let evidence = format!("The queue cannot {verb} its state for {}.", self.partition);
+        Finding::new(Critical, "state fails", evidence)
+            .remedy(&format!("{error} Check the partitions of __share_group_state."))
     }
 
     fn dead_letter_fails(&self) -> Finding {
         let letters = count(self.share_partition.waiting_for_dead_letter, "dead letter");
-        Finding::new(
-            Critical,
-            "dead letter fails",
-            format!("The queue cannot write {letters} of {}.", self.partition),
-        )
-        .remedy(&sentence(self.share_partition.dead_letter_error.as_deref().unwrap_or_default()))
+        let evidence = format!("The queue cannot write {letters} of {}.", self.partition);
+        Finding::new(Critical, "dead letter fails", evidence)
+            .remedy(&sentence(self.share_partition.dead_letter_error.as_deref().unwrap_or_default()))
     }
 
     fn beyond_end(&self) -> Finding {
         let offset = number(self.position.group_position.offset);
-        let evidence = format!(
-            "The group is at offset {offset} of {}, which ends at {}.",
-            self.partition,
-            number(self.log.end)
-        );
+        let end = number(self.log.end);
+        let evidence = format!("The group is at offset {offset} of {}, which ends at {end}.", self.partition);
         Finding::new(Warning, "beyond the end", evidence)
             .remedy("It may skip new records. Reset its offsets.")
     }
@@ -159,12 +145,9 @@ impl Evidence<'_> {
         // like lost records.
         let keeps_up =
             self.position.group_position.motion == OffsetMovement::Moves && self.position.age().is_young();
-        Finding::new(
-            if self.group.members > 0 && !keeps_up { Warning } else { Note },
-            "records deleted",
-            evidence,
-        )
-        .remedy("Unless a purge was intended, read sooner or keep records longer.")
+        let severity = if self.group.members > 0 && !keeps_up { Warning } else { Note };
+        Finding::new(severity, "records deleted", evidence)
+            .remedy("Unless a purge was intended, read sooner or keep records longer.")
     }
 
     fn transaction(&self, snapshot: &ClusterSnapshot) -> Finding {
@@ -192,12 +175,8 @@ impl Evidence<'_> {
     }
 
     fn unassigned(&self) -> Finding {
-        Finding::new(
-            self.unless_new(Warning),
-            "unassigned",
-            format!("No member has {}, although it has records.", self.partition),
-        )
-        .remedy(
+        let evidence = format!("No member has {}, although it has records.", self.partition);
+        Finding::new(self.unless_new(Warning), "unassigned", evidence).remedy(
             "Clients find new partitions within metadata.max.age.ms. If this persists, check their assignor.",
         )
     }
@@ -251,22 +230,16 @@ impl Evidence<'_> {
 
     fn stuck(&self) -> Finding {
         let offset = number(self.position.group_position.offset);
-        let evidence = format!(
-            "The group has been stuck at offset {offset} for over {}. {}",
-            duration(LAG_THRESHOLD_MS),
-            self.lag()
-        );
-        self.with_record(Finding::new(Warning, "stuck", evidence).remedy(
-            match self.position.share_partition {
-                Some(share_partition) if share_partition.held == 0 => {
-                    "No member holds a record there. Check that the members poll."
-                }
-                Some(_) => "Members hold records there. Check why they do not acknowledge the oldest one.",
-                None => {
-                    "Its member fails at that record, has paused, or does not commit. Check the member's log."
-                }
-            },
-        ))
+        let time = duration(LAG_THRESHOLD_MS);
+        let evidence = format!("The group has been stuck at offset {offset} for over {time}. {}", self.lag());
+        let remedy = match self.position.share_partition.map(|it| it.held) {
+            Some(0) => "No member holds a record there. Check that the members poll.",
+            Some(_) => "Members hold records there. Check why they do not acknowledge the oldest one.",
+            None => {
+                "Its member fails at that record, has paused, or does not commit. Check the member's log."
+            }
+        };
+        self.with_record(Finding::new(Warning, "stuck", evidence).remedy(remedy))
     }
 
     fn behind(&self) -> Finding {
@@ -311,7 +284,7 @@ impl Evidence<'_> {
         let finding = Finding::new(if is_missed { Warning } else { Note }, "no members", evidence);
         self.with_record(finding.remedy(match self.group.is_share_group() {
             true => "Start its workers. If it is out of use, delete it.",
-            false => "Start its consumers, unless they assign partitions themselves. If it is out of use, delete it.",
+            false => START_CONSUMERS,
         }))
     }
 

@@ -58,11 +58,9 @@ impl Assignment {
                 described.topology.as_ref().and_then(|it| it.subtopologies.get(&task.subtopology));
             let Some(subtopology) = subtopology else { continue };
             let own = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
-            subtopology
-                .source_topics
-                .iter()
-                .chain(own)
-                .for_each(|topic| self.assign(image, topic, task.partition));
+            for topic in subtopology.source_topics.iter().chain(own) {
+                self.assign(image, topic, task.partition);
+            }
         }
     }
 }
@@ -87,18 +85,15 @@ pub(super) async fn fetch(broker: &Broker, image: &Image, group: &ListedGroup) -
         GroupType::Consumer => {
             let described =
                 groups.submit(id, DescribeConsumerGroup(id.clone())).outcome().await.ok()?.ok()?;
-            assignment
-                .assign_ids(image, described.group.members.iter().flat_map(|it| it.current.assigned.keys()));
-            assignment.add_subscribed(
-                image,
-                described.group.members.iter().flat_map(|it| it.metadata.details.topics.iter()),
-            );
+            let members = || described.group.members.iter();
+            assignment.assign_ids(image, members().flat_map(|it| it.current.assigned.keys()));
+            assignment.add_subscribed(image, members().flat_map(|it| it.metadata.details.topics.iter()));
         }
         GroupType::Share => {
             let described = groups.submit(id, DescribeShareGroup(id.clone())).outcome().await.ok()?.ok()?;
-            assignment.assign_ids(image, described.members.iter().flat_map(|it| it.current.assigned.keys()));
-            assignment
-                .add_subscribed(image, described.members.iter().flat_map(|it| it.metadata.details.iter()));
+            let members = || described.members.iter();
+            assignment.assign_ids(image, members().flat_map(|it| it.current.assigned.keys()));
+            assignment.add_subscribed(image, members().flat_map(|it| it.metadata.details.iter()));
         }
         GroupType::Streams => {
             let described = groups.submit(id, DescribeStreamsGroup(id.clone())).outcome().await.ok()?.ok()?;

@@ -83,32 +83,24 @@ impl Groups {
     pub(super) fn write_lags(&self, text: &mut MetricsWriter, max_detail: Detail, max_bytes: usize) {
         let details = choose(&self.groups, max_detail, max_bytes);
         let help = "Groups without this detail, because of ottla.metrics.groups.max.bytes";
-        let mut omitted = text.gauge("ottla_metrics_omitted_groups", help);
-        for (name, level) in [("topic", Detail::Topic), ("partition", Detail::Partition)] {
-            if level <= max_detail {
-                omitted.sample(
-                    &Labels::new(&[("detail", &name)]),
-                    details.len() - with_detail(&details, level).count(),
-                );
-            }
-        }
+        let levels = [("topic", Detail::Topic), ("partition", Detail::Partition)];
+        let levels = levels.into_iter().filter(|(_, level)| *level <= max_detail);
+        let omitted =
+            levels.map(|(name, level)| (name, details.len() - with_detail(&details, level).count()));
+        text.gauge("ottla_metrics_omitted_groups", help).by("detail", omitted);
         self.write_groups(text, &details);
         self.write_topics(text, &details);
         self.write_partitions(text, &details);
     }
 
     fn write_groups(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
-        let mut lags = text.gauge("ottla_group_lag", "Records of all topics that the group can still read");
-        for group in &self.groups {
+        let lags = self.groups.iter().filter_map(|group| {
             let topic_lags = group.topics.iter().filter_map(|topic| self.lag(topic, Lag::Waiting));
-            if let Some(lag) = topic_lags.reduce(i64::saturating_add) {
-                lags.sample(&group.labels(), lag);
-            }
-        }
-        let mut members = text.gauge("kafka_consumergroup_members", "Members of a consumer group");
-        for group in with_detail(details, Detail::Topic) {
-            members.sample(&group.labels(), group.listed.members);
-        }
+            Some((group.labels(), topic_lags.reduce(i64::saturating_add)?))
+        });
+        text.gauge("ottla_group_lag", "Records of all topics that the group can still read").samples(lags);
+        text.gauge("kafka_consumergroup_members", "Members of a consumer group")
+            .samples(with_detail(details, Detail::Topic).map(|group| (group.labels(), group.listed.members)));
         let mut rebalancing =
             text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
         for GroupDetail { group, detail } in details {
@@ -121,36 +113,25 @@ impl Groups {
     }
 
     fn write_topics(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
-        let mut sums =
-            text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
-        for (labels, topic) in topics(details, Detail::Topic) {
-            let offsets = self.offsets(topic, Lag::Offsets).map(|(_, offset, _)| offset);
-            sums.sample(&labels, offsets.fold(0, i64::saturating_add));
-        }
-        let mut sums =
-            text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
-        for (labels, topic) in topics(details, Detail::Topic) {
-            if let Some(lag) = self.lag(topic, Lag::Offsets) {
-                sums.sample(&labels, lag);
-            }
-        }
+        let all = || topics(details, Detail::Topic);
+        let sum = |topic| self.offsets(topic, Lag::Offsets).map(|it| it.1).fold(0, i64::saturating_add);
+        text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up")
+            .samples(all().map(|(labels, topic)| (labels, sum(topic))));
+        text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets")
+            .samples(all().filter_map(|(labels, topic)| Some((labels, self.lag(topic, Lag::Offsets)?))));
     }
 
     fn write_partitions(&self, text: &mut MetricsWriter, details: &[GroupDetail<'_>]) {
-        let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
-        for (labels, topic) in topics(details, Detail::Partition) {
-            for (partition, offset, _) in self.offsets(topic, Lag::Offsets) {
-                offsets.sample(&labels.clone().with("partition", partition), offset);
-            }
-        }
-        let mut lags =
-            text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition");
-        for (labels, topic) in topics(details, Detail::Partition) {
-            for (partition, _, lag) in self.offsets(topic, Lag::Offsets) {
-                if let Some(lag) = lag {
-                    lags.sample(&labels.clone().with("partition", partition), lag);
-                }
-            }
-        }
+        let all = || {
+            topics(details, Detail::Partition).flat_map(|(labels, topic)| {
+                let offsets = self.offsets(topic, Lag::Offsets);
+                offsets
+                    .map(move |(index, offset, lag)| (labels.clone().with("partition", index), offset, lag))
+            })
+        };
+        text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition")
+            .samples(all().map(|(labels, offset, _)| (labels, offset)));
+        text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition")
+            .samples(all().filter_map(|(labels, _, lag)| Some((labels, lag?))));
     }
 }

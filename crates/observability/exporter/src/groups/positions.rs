@@ -49,10 +49,8 @@ impl Groups {
             for ((group, reported), assignment) in active.into_iter().chain(idle) {
                 let offsets_partition =
                     TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&reported.id));
-                reported.cannot_commit = broker
-                    .replicas
-                    .by_name(&offsets_partition)
-                    .is_some_and(|it| is_below_minimum(&image, &it));
+                let replica = broker.replicas.by_name(&offsets_partition);
+                reported.cannot_commit = replica.is_some_and(|it| is_below_minimum(&image, &it));
                 reported.is_opaque = assignments::is_opaque(&group.listed);
                 reported.lacks_assignment = assignment.is_none();
                 let assignment = assignment.unwrap_or_default();
@@ -98,12 +96,8 @@ impl Groups {
             for group in self.groups.iter().filter(|group| group.listed.members > 0) {
                 for topic in &group.topics {
                     for (partition, offset, lag) in self.offsets(topic, Lag::Waiting) {
-                        tracker.record(
-                            (&group.listed.group_id, &topic.name, partition),
-                            offset,
-                            lag > Some(0),
-                            now,
-                        );
+                        let key = (&*group.listed.group_id, &*topic.name, partition);
+                        tracker.record(key, offset, lag > Some(0), now);
                     }
                 }
             }

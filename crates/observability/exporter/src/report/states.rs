@@ -60,8 +60,8 @@ fn has_throttle(image: &Image) -> bool {
         image.configs.iter().flat_map(|(_, values)| ThrottledReplicas::KEYS.map(|key| values.get(key)));
     let running = image.alive_brokers().map(|broker| image.configs.broker(broker.id));
     let rates = running.flat_map(|values| ThrottleRates::KEYS.map(|key| values.get(key)));
-    lists.any(|list| list.is_some_and(|list| ThrottledReplicas::is_own(list)))
-        || rates.filter_map(|rate| rate?.parse().ok()).any(ThrottleRates::is_own)
+    lists.any(|list| list.is_some_and(|list| ottla_balancer_core::is_own_list(list)))
+        || rates.filter_map(|rate| rate?.parse().ok()).any(ottla_balancer_core::is_own_rate)
 }
 
 /// True if the replica's partition has too few in-sync replicas for its high watermark to advance.

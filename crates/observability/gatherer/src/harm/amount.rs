@@ -88,15 +88,10 @@ async fn affected(client: &Client, resource: &Resource, key: &str) -> Result<Vec
     let configs = client.describe_configs(&resources, Some(&keys), false).await?;
     // A topic whose settings are hidden from the user may be affected, so it is kept.
     let all = topics.into_iter().zip(configs.into_iter().map(Result::unwrap_or_default));
-    let has_own = |config: &Config| {
-        config
-            .0
-            .iter()
-            .any(|it| it.name.as_str() == key && it.config_source == ConfigSource::DynamicTopic as i8)
-    };
-    Ok(all
-        .filter(|(topic, config)| is_topic || !(has_own(config) || is_protected_topic(&topic.name)))
-        .collect())
+    let is_own = ConfigSource::DynamicTopic as i8;
+    let has_own = |config: &Config| config.0.iter().any(|it| *it.name == *key && it.config_source == is_own);
+    let inherits = |(topic, config): &(Topic, Config)| !has_own(config) && !is_protected_topic(&topic.name);
+    Ok(all.filter(|it| is_topic || inherits(it)).collect())
 }
 
 async fn by_age(client: &Client, contents: &OffsetRanges, ms: u64, now: i64) -> String {

@@ -8,6 +8,7 @@ use std::fmt::{self, Display, Formatter, Write as _};
 use base64::{display::Base64Display, prelude::BASE64_STANDARD, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::ByteBuf as _;
+use ottla_types::java_double;
 use uuid::Uuid;
 
 use super::{control::ControlType, metadata::MetadataRecord, versioned::read_version};
@@ -288,20 +289,6 @@ fn quote(text: &str, f: &mut Formatter<'_>) -> fmt::Result {
         }
     }
     f.write_char('"')
-}
-
-/// Returns a number in the notation of Java's `Double.toString`, for example `0.5` and `1.048576E7`.
-pub fn java_double(value: f64) -> String {
-    if value.is_infinite() {
-        return if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned();
-    }
-    if value.is_nan() || value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
-        return format!("{value:?}");
-    }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let point = if digits.contains('.') { "" } else { ".0" };
-    format!("{digits}{point}E{exponent}")
 }
 
 #[cfg(test)]

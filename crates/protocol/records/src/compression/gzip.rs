@@ -1,8 +1,8 @@
 //! Gzip (RFC 1952). A payload may have several members. As in Java, bytes after the last member are ignored.
 
-use std::{cell::RefCell, fmt};
+use std::cell::RefCell;
 
-use flate2::{Compress, Compression, Crc, Decompress, FlushCompress, FlushDecompress, Status};
+use flate2::{Compression, Crc, Decompress, FlushDecompress, Status, write::GzEncoder};
 
 use super::{Buffer, DecompressError, pool::CHUNK};
 
@@ -21,6 +21,7 @@ thread_local! {
 }
 
 /// Decompresses a payload.
+#[derive(Debug)]
 pub(super) struct Decoder<'a> {
     input: &'a [u8],
     inflate: Option<Decompress>,
@@ -36,12 +37,6 @@ enum State {
     /// errors in the records are reported before a wrong checksum, as in Kafka.
     Trailer,
     Finished,
-}
-
-impl fmt::Debug for Decoder<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("gzip::Decoder").field("left", &self.input.len()).field("state", &self.state).finish()
-    }
 }
 
 impl<'a> Decoder<'a> {
@@ -148,52 +143,8 @@ fn header_len(input: &[u8]) -> Result<usize, DecompressError> {
     if at <= input.len() { Ok(at) } else { Err(DecompressError::Truncated) }
 }
 
-/// Compresses into one member.
-pub(super) struct Encoder {
-    pub(super) out: Vec<u8>,
-    deflate: Compress,
-    crc: Crc,
-}
-
-impl fmt::Debug for Encoder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("gzip::Encoder").field("written", &self.out.len()).finish_non_exhaustive()
-    }
-}
-
-impl Encoder {
-    pub(super) fn new(level: Option<i32>, mut out: Vec<u8>) -> Self {
-        let level = match level.and_then(|level| u32::try_from(level).ok()) {
-            Some(level) => Compression::new(level.min(9)),
-            None => Compression::default(),
-        };
-        // The header has no flags and no modification time, and 0xff means an unknown operating system.
-        out.extend_from_slice(&[MAGIC[0], MAGIC[1], DEFLATE, 0, 0, 0, 0, 0, 0, 0xff]);
-        Self { out, deflate: Compress::new(level, false), crc: Crc::new() }
-    }
-
-    pub(super) fn write(&mut self, mut input: &[u8]) {
-        self.crc.update(input);
-        while !input.is_empty() {
-            let read = self.step(input, FlushCompress::None).0;
-            input = &input[read..];
-        }
-    }
-
-    fn step(&mut self, input: &[u8], flush: FlushCompress) -> (usize, Status) {
-        self.out.reserve(CHUNK);
-        let before = self.deflate.total_in();
-        let status = self
-            .deflate
-            .compress_vec(input, &mut self.out, flush)
-            .expect("deflate fails only when it is used after its end");
-        ((self.deflate.total_in() - before) as usize, status)
-    }
-
-    pub(super) fn finish(mut self) -> Vec<u8> {
-        while self.step(&[], FlushCompress::Finish).1 != Status::StreamEnd {}
-        self.out.extend_from_slice(&self.crc.sum().to_le_bytes());
-        self.out.extend_from_slice(&self.crc.amount().to_le_bytes());
-        self.out
-    }
+/// Returns an encoder that appends one member to `out`.
+pub(super) fn encoder(level: Option<i32>, out: Vec<u8>) -> GzEncoder<Vec<u8>> {
+    let level = level.and_then(|level| u32::try_from(level).ok());
+    GzEncoder::new(out, level.map_or_else(Compression::default, |level| Compression::new(level.min(9))))
 }

@@ -11,7 +11,9 @@ mod pool;
 mod snappy;
 mod zstd;
 
-use std::fmt;
+use std::{fmt, io::Write as _};
+
+use flate2::write::GzEncoder;
 
 pub use memory::{MAPPED_CAPACITY, cached_bytes, memory_limit, set_memory_limit};
 pub(crate) use pool::Buffer;
@@ -138,7 +140,7 @@ pub struct Encoder(EncoderKind);
 #[derive(Debug)]
 enum EncoderKind {
     None(Vec<u8>),
-    Gzip(Box<gzip::Encoder>),
+    Gzip(Box<GzEncoder<Vec<u8>>>),
     Snappy(Box<snappy::Encoder>),
     Lz4(Box<lz4::Encoder>),
     Zstd(Box<zstd::Encoder>),
@@ -151,7 +153,7 @@ impl Encoder {
     pub fn new(codec: Codec, level: Option<i32>, out: Vec<u8>) -> Self {
         Self(match codec {
             Codec::None => EncoderKind::None(out),
-            Codec::Gzip => EncoderKind::Gzip(Box::new(gzip::Encoder::new(level, out))),
+            Codec::Gzip => EncoderKind::Gzip(Box::new(gzip::encoder(level, out))),
             Codec::Snappy => EncoderKind::Snappy(Box::new(snappy::Encoder::new(out))),
             Codec::Lz4 => EncoderKind::Lz4(Box::new(lz4::Encoder::new(level, out))),
             Codec::Zstd => EncoderKind::Zstd(Box::new(zstd::Encoder::new(level, out))),
@@ -162,7 +164,7 @@ impl Encoder {
     pub fn write(&mut self, input: &[u8]) {
         match &mut self.0 {
             EncoderKind::None(out) => out.extend_from_slice(input),
-            EncoderKind::Gzip(e) => e.write(input),
+            EncoderKind::Gzip(e) => e.write_all(input).expect("a vector accepts all bytes"),
             EncoderKind::Snappy(e) => e.write(input),
             EncoderKind::Lz4(e) => e.write(input),
             EncoderKind::Zstd(e) => e.write(input),
@@ -173,7 +175,7 @@ impl Encoder {
     pub fn written(&self) -> usize {
         match &self.0 {
             EncoderKind::None(out) => out.len(),
-            EncoderKind::Gzip(e) => e.out.len(),
+            EncoderKind::Gzip(e) => e.get_ref().len(),
             EncoderKind::Snappy(e) => e.out.len(),
             EncoderKind::Lz4(e) => e.out.len(),
             EncoderKind::Zstd(e) => e.out.len(),
@@ -184,7 +186,7 @@ impl Encoder {
     pub fn finish(self) -> Vec<u8> {
         match self.0 {
             EncoderKind::None(out) => out,
-            EncoderKind::Gzip(e) => e.finish(),
+            EncoderKind::Gzip(e) => e.finish().expect("a vector accepts all bytes"),
             EncoderKind::Snappy(e) => e.finish(),
             EncoderKind::Lz4(e) => e.finish(),
             EncoderKind::Zstd(e) => e.finish(),

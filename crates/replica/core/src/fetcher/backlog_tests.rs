@@ -1,5 +1,7 @@
 //! Requests of a fetcher whose partitions have a backlog.
 
+use ottla_types::ErrorCode;
+
 use super::{
     tests::{at, core, fetch, key, named},
     *,

@@ -1,6 +1,6 @@
 //! Requests of a fetcher after different responses.
 
-use ottla_types::TopicId;
+use ottla_types::{ErrorCode, TopicId};
 use uuid::Uuid;
 
 use super::*;
@@ -41,7 +41,7 @@ fn sends_only_changed_partitions_in_a_session() {
     assert_eq!(named(&request), [(0, 10), (1, 10), (2, 10)]);
     assert!(core.on_response(Millis(1), ErrorCode::NONE, 7));
     let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0 };
-    assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), ResponseAction::Apply(sent));
+    assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), Some(sent));
     core.record_progress(&key(1), 3, at(15));
     let request = fetch(&mut core, 1);
     assert_eq!((request.session_id, request.session_epoch), (7, 1));
@@ -102,7 +102,7 @@ fn doubles_the_pause_with_each_error() {
 /// next long poll after its pause.
 fn stuck(core: &mut FetcherCore, now: &mut i64, position: LogPosition, pause: i64) -> bool {
     assert!(core.on_response(Millis(*now), ErrorCode::NONE, 7));
-    assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), ResponseAction::Apply(..)));
+    assert!(core.check(&key(0), ErrorCode::NONE, Millis(*now)).is_some());
     core.pause_without_full_progress(&key(0), 3, position, Millis(*now));
     fetch(core, *now);
     assert_eq!(core.interrupt_at(Millis(*now)), Some(Millis(*now + pause)));
@@ -140,10 +140,10 @@ fn ignores_responses_to_earlier_assignments() {
     fetch(&mut core, 0);
     core.assign(key(0), 4, at(8));
     assert!(core.on_response(Millis(1), ErrorCode::NONE, 7));
-    assert_eq!(core.check(&key(0), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
+    assert_eq!(core.check(&key(0), ErrorCode::NONE, Millis(1)), None);
     core.record_progress(&key(0), 3, at(12));
     assert_eq!(named(&fetch(&mut core, 1)), [(0, 8)]);
-    assert_eq!(core.check(&key(9), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
+    assert_eq!(core.check(&key(9), ErrorCode::NONE, Millis(1)), None);
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn syncs_new_records_before_it_reports_them() {
     assert!(matches!(core.next(Millis(0)), Step::Fetch(_)), "there is no new record");
     core.record_progress(&id, 1, at(8));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]));
-    core.sync_failed(&id, Millis(0));
+    core.pause(&id, false, Millis(0));
     assert!(matches!(core.next(Millis(0)), Step::Wait(Some(_))));
     assert_eq!(core.next(Millis(1000)), Step::Sync(vec![id]));
 }

@@ -19,7 +19,7 @@
 use ottla_storage_core::{LeaderEpochs, Lineage, ProducerTable, RemotePrefix, recovery::LogLoss};
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::{Effects, Partition, Role, State};
+use super::{Effects, Partition, Role};
 use crate::LeaderTerm;
 
 /// Reason why an elected replica may lack records that are in remote storage.
@@ -149,21 +149,6 @@ impl Partition {
 
     fn has_open_transactions(&self) -> bool {
         self.producers().open_transaction_producers().next().is_some()
-    }
-
-    pub(super) fn become_pending_leader(
-        &mut self,
-        leader_epoch: LeaderEpoch,
-        recovering: bool,
-        out: &mut Effects,
-    ) {
-        self.unclean |= recovering;
-        out.resigned = self.leader().is_some();
-        out.view_changed = true;
-        self.state = State::Follower { leader: self.node, leader_epoch };
-        if let Some(verifications) = self.verifications.get_mut() {
-            verifications.clear();
-        }
     }
 
     pub(super) fn on_behind_remote(&self, prefix: Box<RemotePrefix>, out: &mut Effects) {

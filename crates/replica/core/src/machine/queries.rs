@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, Pro
 use super::{Partition, Role, State};
 use crate::{
     FetchPosition, IsrProposal, RemoteReplica, Verifications,
-    replication::{FollowerCheck, Leader, ScrubState},
+    replication::{Leader, ScrubState},
 };
 
 impl Partition {
@@ -215,12 +215,7 @@ impl Partition {
         broker_epoch: i64,
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
-        let leader = self.leader().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        match leader.check(broker, broker_epoch) {
-            FollowerCheck::Accepted => Ok(()),
-            FollowerCheck::UnknownReplica if names_epoch => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
-            FollowerCheck::UnknownReplica | FollowerCheck::Stale => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        }
+        self.leader().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.check(broker, broker_epoch, names_epoch)
     }
 
     /// True if this leader has nothing new for the follower until the next append: the follower is in sync
@@ -233,13 +228,9 @@ impl Partition {
     /// this leader with a fetch. That follower may be the previous leader, which may not have synced these
     /// records, because the high watermark did not wait for the leader's own sync.
     pub fn is_unconfirmed(&self, end: Offset) -> bool {
-        let lacks_fetch = |leader: &Leader| {
-            leader
-                .followers
-                .iter()
-                .any(|follower| follower.log_end < end && leader.isr.contains(&follower.broker))
-        };
-        end <= self.high_watermark && self.leader().is_some_and(lacks_fetch)
+        let lacks_fetch =
+            |follower: &RemoteReplica| follower.log_end < end && self.isr().contains(&follower.broker);
+        end <= self.high_watermark && self.followers().iter().any(lacks_fetch)
     }
 
     /// True if a follower may clear its log for a batch that begins before the log end and ends at

@@ -48,11 +48,9 @@ impl Partition {
     pub(super) fn on_moved_to_remote(&self, mut prefix: Box<RemotePrefix>, out: &mut Effects) {
         // The segment may have been uploaded by an earlier leader that had already deleted the records before
         // its first epoch.
-        prefix.log_start = prefix
-            .epochs
-            .entries()
-            .first()
-            .map_or(prefix.log_start, |(_, first)| prefix.log_start.max(*first));
+        if let Some((_, first)) = prefix.epochs.entries().first() {
+            prefix.log_start = prefix.log_start.max(*first);
+        }
         // Only a follower skips ahead, and only to a non-empty prefix that ends beyond its log.
         if self.leader().is_none() && prefix.local_start > self.position().log_end.max(prefix.log_start) {
             prefix.epochs.truncate_to(prefix.local_start);

@@ -75,12 +75,8 @@ impl Failover {
 fn others_in_sync(components: &Components, replica: &Replica) -> Vec<NodeId> {
     let image = components.registry.image();
     let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
-    partition
-        .iter()
-        .flat_map(|it| &it.isr)
-        .copied()
-        .filter(|node| *node != components.registry.node)
-        .collect()
+    let isr = partition.iter().flat_map(|it| &it.isr).copied();
+    isr.filter(|node| *node != components.registry.node).collect()
 }
 
 /// Makes the replicas of a hung directory ineligible, if their partitions have other in-sync replicas.
@@ -111,7 +107,6 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
 /// itself ineligible, and only while the other replicas can accept writes without it. One replica always
 /// remains for reads and deletions.
 pub(crate) fn follow_disk_space(components: &Components, dir: &Dir) {
-    // `false`: the disk counts as full once it refuses the appends of producers.
     let is_full = !dir.space().accepts_producer_appends();
     components.registry.each_in(dir, |replica| {
         let has_led = replica.view().is_leader || replica.is_ineligible_for(IneligibleReason::Full);

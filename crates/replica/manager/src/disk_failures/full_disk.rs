@@ -64,7 +64,7 @@ pub(crate) struct FullDiskUsage {
 /// file. Returns `None` if its disk is not full.
 pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     let space = dir.space();
-    // `false` asks about the appends of producers, which are the first to be refused.
+
     let accepted_all = space.accepts_producer_appends();
     let reserved = space.reserved.load(Ordering::Relaxed);
     let measured = dir.storage.space().and_then(|space| Ok((space, dir.storage.reserve_size()?)));

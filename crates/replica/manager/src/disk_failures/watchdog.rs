@@ -42,9 +42,8 @@ const IDLE_TICK_MS: i64 = 1_000;
 pub(crate) fn start(worker: &BackgroundThread, components: Components) -> io::Result<()> {
     let alarm = Arc::clone(&worker.alarm);
     worker.start("log-watchdog", move || {
-        let mut detectors: Vec<HangDetector> =
-            components.dirs.opened().iter().map(|_| HangDetector::default()).collect();
-        let mut failovers: Vec<Failover> = detectors.iter().map(|_| Failover::default()).collect();
+        let mut disks: Vec<(HangDetector, Failover)> =
+            components.dirs.opened().iter().map(|_| Default::default()).collect();
         let mut before = components.registry.clock.ticks();
         let mut tick = BUSY_TICK_MS;
         let mut paused_before = 0;
@@ -59,18 +58,13 @@ pub(crate) fn start(worker: &BackgroundThread, components: Components) -> io::Re
             let paused =
                 millis((slept - elapsed_ms).max(std::mem::replace(&mut paused_before, slept - elapsed_ms)));
             for dir in components.dirs.online() {
-                check_disk(
-                    &components,
-                    dir,
-                    &mut detectors[dir.number],
-                    &mut failovers[dir.number],
-                    elapsed_ms,
-                );
+                let (detector, failover) = &mut disks[dir.number];
+                check_disk(&components, dir, detector, failover, elapsed_ms);
                 if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
                     tracing::warn!("{warning}");
                 }
             }
-            tick = if detectors.iter().any(HangDetector::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
+            tick = if disks.iter().any(|(disk, _)| disk.is_busy()) { BUSY_TICK_MS } else { IDLE_TICK_MS };
         }
     })
 }

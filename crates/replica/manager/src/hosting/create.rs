@@ -51,7 +51,7 @@ impl Hosting {
         assigned: &Assigned,
         settings: &Arc<TopicConfig>,
     ) -> Option<Arc<Replica>> {
-        let Components { registry, assignments, moves, .. } = self.components.clone();
+        let Components { registry, assignments, moves, losses, .. } = self.components.clone();
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: number };
         let assigned_dir = assigned.directory_of(registry.node).unwrap_or_default();
         if self.logs.corrupt.contains(&name) {
@@ -75,15 +75,12 @@ impl Hosting {
             None => self.create_log(name.clone(), topic.id, assigned, settings)?,
         };
         log.update_config(log_config(settings, number));
-        let loss = self.loss_of(
-            &name,
-            &log,
-            if ignores_assigned_dir { directory::UNASSIGNED } else { assigned_dir },
-        );
+        let assigned_dir = if ignores_assigned_dir { directory::UNASSIGNED } else { assigned_dir };
+        let loss = self.loss_of(&name, &log, assigned_dir);
         dir.fail_on_error(log.set_loss(loss));
         // Count the loss for the metric, unless the replica is being recreated after `salvage_if_elected`, in
         // which case it was counted at startup.
-        self.losses.add(loss.is_some_and(|loss| self.is_first_image || loss == LogLoss::End).into());
+        losses.add(loss.is_some_and(|loss| self.is_first_image || loss == LogLoss::End).into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
@@ -145,8 +142,10 @@ impl Hosting {
             Some(closed) => dir.activity.run_long(|| startup::salvage(closed, &dir)),
             None => Ok(None),
         });
-        let salvaged =
-            salvaged.inspect_err(|error| tracing::error!("{} stays closed: {error}", replica.name));
+        let salvaged = salvaged.inspect_err(|error| {
+            dir.salvage_retry.retry_unless(!error.is_temporary());
+            tracing::error!("{} stays closed: {error}", replica.name);
+        });
         let Ok(Some(loaded)) = salvaged else { return false };
         replica.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.logs.found.insert(replica.name.clone(), (dir, loaded));
@@ -267,12 +266,9 @@ impl Hosting {
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (destination, mut copy) = self.logs.futures.remove(log.partition())?;
         let has_same_topic_id = copy.topic_id() == log.topic_id();
-        match FutureLogAction::of(
-            log.loss().is_some(),
-            copy.loss().is_some(),
-            has_same_topic_id,
-            !Arc::ptr_eq(dir, &destination),
-        ) {
+        let is_in_other_dir = !Arc::ptr_eq(dir, &destination);
+        let has_loss = log.loss().is_some();
+        match FutureLogAction::of(has_loss, copy.loss().is_some(), has_same_topic_id, is_in_other_dir) {
             FutureLogAction::KeepAsStray => {
                 keep_as_stray(&destination, copy, "it is an unfinished copy of a log that has lost records")
             }

@@ -23,11 +23,8 @@ impl Hosting {
         assigned: &Assigned,
         settings: &TopicConfig,
     ) -> LeaderTerm {
-        LeaderTerm::of(
-            assigned,
-            self.brokers.clone(),
-            self.partition_settings(settings, replica.name.partition),
-        )
+        let settings = self.partition_settings(settings, replica.name.partition);
+        LeaderTerm::of(assigned, self.brokers.clone(), settings)
     }
 
     /// Makes an elected replica the leader. If its log may be behind remote storage, it instead becomes a
@@ -49,14 +46,11 @@ impl Hosting {
         else {
             return self.lead(replica, assigned, term);
         };
-        let pending_leader =
-            PendingLeader { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, check_reason };
+        let LeaderTerm { leader_epoch, recovering, .. } = term;
+        let pending_leader = PendingLeader { replica: Arc::clone(replica), leader_epoch, check_reason };
         // Do nothing if the replica is already a pending leader in this epoch.
         if !pending_leader.is_still_pending() {
-            replica.on(Event::BecomePendingLeader {
-                leader_epoch: term.leader_epoch,
-                recovering: term.recovering,
-            });
+            replica.on(Event::BecomePendingLeader { leader_epoch, recovering });
             self.changes.pending_leaders.push(pending_leader);
         }
     }

@@ -11,7 +11,7 @@ use ottla_replica_core::hosting::RemovalReason;
 use ottla_storage::Log;
 
 use super::{Hosting, create::keep_as_stray};
-use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::FollowedLeader};
+use crate::{HostedTopic, Replica, log_dirs::Dir};
 
 fn dispose(reason: RemovalReason, dir: &Dir, log: Log) {
     if reason.deletes_log() {
@@ -55,7 +55,7 @@ impl Hosting {
         registry.replace(remaining);
         for (replica, reason) in removed {
             self.remove(&replica, reason);
-            self.changes.following.push((replica, FollowedLeader::NONE));
+            self.changes.following.push(replica.id());
         }
     }
 

@@ -82,8 +82,7 @@ impl<T: ?Sized> UpkeepSchedule<T> {
     }
 }
 
-/// A flag that is set while the RocksDB store of a log directory may not record correctly whether a replica
-/// has lost records.
+/// A flag that is set while a write to a log directory has failed, and must be repeated.
 #[derive(Default)]
 pub(crate) struct StoreRetryFlag(AtomicBool);
 

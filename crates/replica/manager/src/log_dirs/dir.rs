@@ -49,6 +49,8 @@ pub(crate) struct Dir {
     pub(crate) producer_memory: ProducerMemory,
     pub(crate) resyncs: resync_requests::ResyncNotifications,
     pub(crate) store_retry: StoreRetryFlag,
+    /// Set if a full disk or another transient error keeps an elected replica from salvaging its log.
+    pub(crate) salvage_retry: StoreRetryFlag,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     /// Leaders whose reassignment waits for a scrub.
@@ -138,6 +140,7 @@ impl Dir {
             producer_memory: ProducerMemory::new(options, clock),
             resyncs: Default::default(),
             store_retry: Default::default(),
+            salvage_retry: Default::default(),
             suspects: Mutex::default(),
             scrub_requests: Mutex::default(),
             health,

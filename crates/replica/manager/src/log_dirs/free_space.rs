@@ -14,7 +14,9 @@ pub(crate) enum AllowedAppends {
 }
 
 /// Free space of a log directory.
+#[derive(Default)]
 pub(crate) struct DiskSpace {
+    /// An [`AllowedAppends`].
     accepts: AtomicU8,
     /// True while the disk space that is reserved for the RocksDB store is allocated.
     pub(crate) reserved: AtomicBool,
@@ -22,13 +24,6 @@ pub(crate) struct DiskSpace {
     pub(crate) lacked_inodes: AtomicBool,
     /// Size of the volume and its free space at the last check, in bytes.
     pub(crate) measured: [AtomicU64; 2],
-}
-
-impl Default for DiskSpace {
-    fn default() -> Self {
-        let (reserved, lacked_inodes, measured) = Default::default();
-        Self { accepts: AtomicU8::new(AllowedAppends::All as u8), reserved, lacked_inodes, measured }
-    }
 }
 
 impl DiskSpace {

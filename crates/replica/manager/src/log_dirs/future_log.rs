@@ -187,11 +187,8 @@ fn complete_copy(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), 
     let end = source.log_end();
     let log_end = log.log_end();
     if log_end != end {
-        return Err(FutureLogError::Read(ReadError::OutOfRange {
-            offset: log_end,
-            log_start: source.log_start(),
-            log_end: end,
-        }));
+        let error = ReadError::OutOfRange { offset: log_end, log_start: source.log_start(), log_end: end };
+        return Err(FutureLogError::Read(error));
     }
     for (epoch, start) in old.epochs() {
         log.assign_epoch(epoch, start);

@@ -26,7 +26,10 @@ use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
 pub use self::status::CleanerStatus;
-use self::{run::CleanerRun, status::LastCleaning, throttle::CleanerThrottle};
+use self::{
+    run::{AbortReason, CleanerRun},
+    throttle::CleanerThrottle,
+};
 use crate::{
     DiskState, HostedTopic, Replica,
     log_dirs::Dirs,
@@ -86,6 +89,7 @@ impl FailedCleaning {
 }
 
 /// Results of the last search for logs to clean, and of the last cleanings.
+#[derive(Default)]
 struct CleanerState {
     /// Time at which `due` was filled.
     listed: Millis,
@@ -93,7 +97,9 @@ struct CleanerState {
     failed: HashMap<TopicPartitionId, FailedCleaning>,
     /// Highest dirty ratio of any log at the time when `due` was filled.
     max_ratio: f64,
-    last: LastCleaning,
+    /// Duration and result of the last cleaning of any thread.
+    last_duration: Duration,
+    last_recopy_ratio: f64,
 }
 
 /// A log that a thread has claimed, with its segments at the start of the cleaning.
@@ -135,24 +141,10 @@ fn can_be_claimed(replica_state: &ReplicaState) -> bool {
 
 impl Cleaner {
     pub(crate) fn new(registry: Arc<ReplicaRegistry>, dirs: Arc<Dirs>) -> Self {
-        let state = CleanerState {
-            listed: registry.clock.ticks(),
-            failed: HashMap::new(),
-            max_ratio: 0.0,
-            last: LastCleaning::default(),
-        };
+        let state = Mutex::new(CleanerState { listed: registry.clock.ticks(), ..CleanerState::default() });
         let threads = Mutex::new(Some(Vec::new()));
-        let state = Mutex::new(state);
-        let throttle = CleanerThrottle::default();
-        Self {
-            registry,
-            dirs,
-            due: Mutex::default(),
-            state,
-            throttle,
-            total_map_bytes: Gauge::default(),
-            threads,
-        }
+        let (due, throttle, total_map_bytes) = Default::default();
+        Self { registry, dirs, due, state, throttle, total_map_bytes, threads }
     }
 
     /// Returns the total size in bytes of the offset maps of all threads.
@@ -239,12 +231,13 @@ impl Cleaner {
         let repairs = dir.scrub_metrics.repaired.get();
         let space = dir.storage.space().ok().map(|(_, free)| (free, log.location.reader.sealed_end()));
         match run.clean() {
-            Ok(Some(cleaned)) => {
-                let time = self.registry.clock.monotonic().saturating_sub(started);
-                self.state.lock().last = LastCleaning::new(&cleaned, time);
+            Ok(ratio) => {
+                let mut state = self.state.lock();
+                state.last_duration = self.registry.clock.monotonic().saturating_sub(started);
+                state.last_recopy_ratio = ratio;
             }
-            Ok(None) => {}
-            Err(error) => {
+            Err(AbortReason::Stopped) => {}
+            Err(AbortReason::Failed(error)) => {
                 if let Some(wait) = report_failure(&replica, &log.location, &error) {
                     let retry = self.registry.clock.ticks().plus(wait);
                     let space = if is_full(&error) { space } else { None };

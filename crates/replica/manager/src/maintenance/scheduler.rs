@@ -128,6 +128,9 @@ impl DirScheduler {
         }
         if checkpoint {
             self.checkpoint_logs();
+            if dir.salvage_retry.take() {
+                self.hosting.lock().retry_salvages(dir);
+            }
         }
         if high_watermarks {
             self.checkpoint_high_watermarks();
@@ -147,7 +150,6 @@ impl DirScheduler {
     /// Checks the free space. A full disk rejects appends, hands its leaderships over, and gets an early
     /// retention check.
     fn check_disk_space(&self) {
-        // `false`: the disk counts as full once it refuses the appends of producers.
         let was_full = !self.dir.space().accepts_producer_appends();
         let full = full_disk::check(&self.dir);
         if was_full {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_replica_core::Effects;
 use ottla_types::{ErrorCode, Offset};
 
-use super::{ReplicaState, Wakeup};
+use super::ReplicaState;
 use crate::{PendingAck, Replica, purgatory::pending_ack::AckState};
 
 /// Deletes records. See `ReplicaManager::delete_records`.
@@ -27,7 +27,7 @@ impl Replica {
         if self.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let (pending_ack, wakeup) = self.with(|state| {
+        self.change(|state, effects| {
             let to = state.partition.start_after_deletion(before);
             let settings = self.settings.load();
             let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
@@ -37,21 +37,18 @@ impl Replica {
                 return Err(ErrorCode::POLICY_VIOLATION);
             }
             let to = to?;
-            let wakeup = self.advance_log_start(state, to);
-            if state.partition.log_start() < to {
+            if !self.advance_log_start(state, effects, to) {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             if state.partition.low_watermark() >= to {
-                return Ok((PendingAck::DONE, wakeup));
+                return Ok(PendingAck::DONE);
             }
             let pending = AckState::new(1);
             // Drop the entries of requests that have timed out, which only this list still refers to.
             state.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
             state.deletions.push((to, Arc::clone(&pending)));
-            Ok((PendingAck(Some(pending)), wakeup))
-        })?;
-        self.wake(wakeup);
-        Ok(pending_ack)
+            Ok(PendingAck(Some(pending)))
+        })
     }
 
     /// Syncs the new log start offsets of all logs in the replica's log directory. False if the disk fails.
@@ -65,12 +62,16 @@ impl Replica {
         self.with(|state| if self.view().is_leader { state.partition.low_watermark() } else { -1 })
     }
 
-    /// Advances the log start offset to `to`, unless it is already there. The caller passes the result to
-    /// [`wake`](Self::wake) after it has released the lock.
-    pub(crate) fn advance_log_start(&self, state: &mut ReplicaState, to: Offset) -> Wakeup {
-        let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
-        self.perform(state, &mut effects);
-        self.publish(state, &effects)
+    /// Advances the log start offset to `to`, unless it is already there. False if the disk fails.
+    pub(crate) fn advance_log_start(
+        &self,
+        state: &mut ReplicaState,
+        effects: &mut Effects,
+        to: Offset,
+    ) -> bool {
+        effects.advance_log_start = Some(to);
+        self.perform(state, effects);
+        state.partition.log_start() >= to
     }
 
     /// Completes the deletions that all replicas have performed.

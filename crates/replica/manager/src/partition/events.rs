@@ -26,10 +26,33 @@ use ottla_storage::Log;
 use ottla_storage_core::{ProducerTable, RemotePrefix};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
-use super::{Replica, ReplicaState, wakeup::Wakeup};
-use crate::{log_dirs::future_log::FutureLog, producer_state};
+use super::{Locked, Replica, ReplicaState, wakeup::Wakeup};
+use crate::{DiskState, log_dirs::future_log::FutureLog, producer_state};
 
 impl Replica {
+    /// Calls `change` under both locks. Then publishes its effects, even if it has failed, and wakes the
+    /// requests that wait for them.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut ReplicaState, &mut Effects) -> T) -> T {
+        let effects = &mut Effects::default();
+        let (result, wakeup) = self.with(|state| (change(state, effects), self.publish(state, effects)));
+        self.wake(wakeup);
+        result
+    }
+
+    /// Same as [`change`](Self::change). Returns `None` instead of waiting for the writer lock while the disk
+    /// is in `disk_state` or worse.
+    pub(crate) fn change_unless<T>(
+        &self,
+        disk_state: DiskState,
+        change: impl FnOnce(&mut Locked<'_>, &mut Effects) -> T,
+    ) -> Option<T> {
+        let effects = &mut Effects::default();
+        let (result, wakeup) = self
+            .with_guard_unless(disk_state, |state| (change(state, effects), self.publish(state, effects)))?;
+        self.wake(wakeup);
+        Some(result)
+    }
+
     /// Applies an event. Returns true if the leader proposes an ISR change.
     pub(crate) fn on(&self, event: Event) -> bool {
         let (wakeup, proposes) = self.with(|state| self.apply(state, event));
@@ -71,15 +94,10 @@ impl Replica {
 
     /// Checks for lagging followers. Returns true if the leader proposes an ISR change.
     pub(crate) fn on_deadline(&self, now: Millis) -> bool {
-        let mut effects = Effects::default();
-        let wakeup = self.with(|state| {
-            if state.partition.deadline().is_some_and(|at| at <= now) {
-                state.partition.on_deadline(now, &mut effects);
-            }
-            self.publish(state, &effects)
-        });
-        self.wake(wakeup);
-        effects.propose_isr.is_some()
+        self.change(|state, effects| {
+            state.partition.on_deadline(now, effects);
+            effects.propose_isr.is_some()
+        })
     }
 
     /// Takes the replica out of service and returns its log. Pending acknowledgements fail with `error_code`,
@@ -105,15 +123,9 @@ impl Replica {
             state.snapshot_producers();
             state.future.take()
         });
-        let mut log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        if offline {
-            log = None;
-        }
-        if let Some(log) = &log {
-            log.set_high_watermark(high_watermark);
-        }
-        log.into_iter()
-            .chain(future.filter(|future| !future.dir.is_offline()).and_then(|future| future.take()))
+        let log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER).and_then(|log| (!offline).then_some(log));
+        let future = future.filter(|future| !future.dir.is_offline()).and_then(|future| future.take());
+        log.inspect(|log| log.set_high_watermark(high_watermark)).into_iter().chain(future)
     }
 
     /// Changes the log as `effects` requires, and reports the changes back to the core.
@@ -228,13 +240,18 @@ impl ReplicaLog for DiskLog<'_> {
     /// have the lost records notice that their logs diverge.
     fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
         let name = &self.replica.name;
-        let done =
-            self.replica.location().dir.activity.run_long(|| self.log.rewrite_leader_epoch(from, epoch));
-        let remedy = "Remove the cause, restart the broker, and repeat the election";
-        done.inspect_err(|error| {
-            tracing::error!("{name} cannot lead with its salvaged log: {error}. {remedy}")
-        })
-        .ok()
+        let dir = &self.replica.location().dir;
+        let Err(error) = dir.activity.run_long(|| self.log.rewrite_leader_epoch(from, epoch)) else {
+            return Some(());
+        };
+        let is_temporary = matches!(&error, ottla_storage::ReadError::StorageError(it) if it.is_temporary());
+        dir.salvage_retry.retry_unless(!is_temporary);
+        let remedy = match is_temporary {
+            true => "The broker tries again, and needs free space for one segment",
+            false => "Remove the cause, restart the broker, and repeat the election",
+        };
+        tracing::error!("{name} cannot lead with its salvaged log: {error}. {remedy}");
+        None
     }
 
     fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable> {
@@ -286,7 +303,7 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
-        let producers = producer_state::snapshot_before(partition, to);
+        let producers = producer_state::snapshot(&partition.producers().before(to));
         // Records of `__share_group_state` are deleted once later snapshot records supersede them. Sync those
         // first, so that a power failure cannot keep the new log start offset but lose the snapshots.
         if &*self.replica.name.topic == SHARE_STATE_TOPIC {

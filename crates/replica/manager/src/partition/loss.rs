@@ -9,7 +9,6 @@
 //! until [`Replica::persist_loss_flag`] has succeeded. That method is called after the election, and again
 //! later if the write has failed, as on a full disk.
 
-use ottla_replica_core::Effects;
 use ottla_storage::StorageError;
 
 use super::{Replica, ReplicaState};
@@ -19,18 +18,15 @@ impl Replica {
     /// the write fails. The caller must then schedule a retry (`store_retry`), which also handles the storage
     /// error.
     pub(crate) fn persist_loss_flag(&self) -> bool {
-        let wakeup = self.with(|state| {
-            let mut effects = Effects::default();
-            if state.partition.awaits_store() {
-                let dir = &self.location().dir;
-                dir.activity
-                    .run_write(|| store_loss_flag(state).and_then(|()| dir.storage.sync_store()))
-                    .ok()?;
-                state.partition.on_loss_stored(self.clock.ticks(), &mut effects);
+        self.change(|state, effects| {
+            let dir = &self.location().dir;
+            let store =
+                |state: &mut ReplicaState| store_loss_flag(state).and_then(|()| dir.storage.sync_store());
+            if state.partition.awaits_store() && dir.activity.run_write(|| store(state)).is_ok() {
+                state.partition.on_loss_stored(self.clock.ticks(), effects);
             }
-            Some(self.publish(state, &effects))
-        });
-        wakeup.map(|wakeup| self.wake(wakeup)).is_some()
+            !state.partition.awaits_store()
+        })
     }
 }
 

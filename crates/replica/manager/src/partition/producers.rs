@@ -21,7 +21,6 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_replica_core::Effects;
 use ottla_storage::{Log, StorageError};
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::Offset;
@@ -104,20 +103,13 @@ impl Replica {
     /// Rebuilds the producer state if corrupt batches were skipped the last time. Returns true if it is now
     /// complete.
     pub(crate) fn complete_producers(&self) -> bool {
-        let (is_complete, wakeup) = self.with(|state| {
-            let log = if state.producer_state_incomplete { state.log.as_ref() } else { None };
-            let Some(log) = log else {
-                return (true, Default::default());
-            };
+        self.change(|state, effects| {
+            let (true, Some(log)) = (state.producer_state_incomplete, &state.log) else { return true };
             let producers = self.replay_producers(log, &mut state.producer_state_incomplete);
             state.partition.set_producers(producers);
-            (
-                !state.producer_state_incomplete,
-                self.publish(state, &Effects { view_changed: true, ..Effects::default() }),
-            )
-        });
-        self.wake(wakeup);
-        is_complete
+            effects.view_changed = true;
+            !state.producer_state_incomplete
+        })
     }
 
     /// Moves older aborted transactions from memory to the RocksDB store.

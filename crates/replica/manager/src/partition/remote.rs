@@ -164,12 +164,9 @@ impl Replica {
     /// the previous settings enabled tiering.
     pub(crate) fn drop_remote_if_switched_off(&self, was_tiered: bool) {
         let view = self.view();
-        if view.drops_remote(
-            self.settings.load().deletes_remote_on_disable,
-            was_tiered,
-            self.remote().is_some(),
-        ) {
-            self.wake(self.with(|state| self.advance_log_start(state, view.local_start)));
+        let has_consent = self.settings.load().deletes_remote_on_disable;
+        if view.drops_remote(has_consent, was_tiered, self.remote().is_some()) {
+            self.change(|state, effects| self.advance_log_start(state, effects, view.local_start));
         }
     }
 
@@ -181,7 +178,7 @@ impl Replica {
                 "{} is not tiered and has no segments before offset {local_start}, so it starts there",
                 self.name
             );
-            self.wake(self.with(|state| self.advance_log_start(state, local_start)));
+            self.change(|state, effects| self.advance_log_start(state, effects, local_start));
         }
     }
 

@@ -25,7 +25,7 @@ use ottla_storage_core::{
 };
 use ottla_types::{Millis, Offset};
 
-use super::{Replica, ReplicaState, Wakeup};
+use super::{Replica, ReplicaState};
 use crate::{DiskState, log_dirs::Dir, producer_state};
 
 /// The result of a retention check.
@@ -50,12 +50,8 @@ impl Replica {
         let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
         let segments = location.reader.segments();
         let active = segments.last().map_or(0, |segment| segment.base_offset);
-        Some(
-            segments
-                .iter()
-                .map(|segment| retention_segment(segment, active, &location.reader, needs_age, now))
-                .collect(),
-        )
+        let describe = |segment| retention_segment(segment, active, &location.reader, needs_age, now);
+        Some(segments.iter().map(describe).collect())
     }
 
     /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
@@ -103,10 +99,8 @@ impl Replica {
     /// about them, so the expiry of those segments must not move the log start past them.
     fn begins_in_remote_storage(&self) -> bool {
         let view = self.view();
-        // Tiering was turned off with the consent to delete the remote records.
-        let are_dropped = self.tiering().is_none() && self.settings.load().deletes_remote_on_disable;
         view.log_start < view.local_start
-            && !are_dropped
+            && !self.discards_remote_records()
             && self.remote().is_some_and(|it| it.has_records(self, view.log_start))
     }
 
@@ -143,12 +137,10 @@ impl Replica {
             // Sync the sealed segments first, or a power failure could leave a log that ends before its new
             // local start offset. The sync runs outside the lock, so that appends do not wait for it.
             let reader = Arc::clone(&self.location().reader);
-            reader
-                .sync_up_to(reader.sealed_end())
-                .inspect_err(|error| self.handle_storage_error(error))
-                .ok()?;
+            let synced = reader.sync_up_to(reader.sealed_end());
+            synced.inspect_err(|error| self.handle_storage_error(error)).ok()?;
         }
-        let wakeup = self.with(|state| {
+        self.change(|state, effects| {
             let action = self.check_retention(state, now)?;
             let (RetentionAction::Delete(ExpiredSegments { log_start, roll })
             | RetentionAction::Offload(ExpiredSegments { log_start, roll })) = action
@@ -160,17 +152,15 @@ impl Replica {
                 self.on_disk(|| log.roll())?;
             }
             match action {
-                RetentionAction::Delete(_) => Some(self.advance_log_start(state, log_start)),
-                _ => self.offload(state, log_start),
+                RetentionAction::Delete(_) => _ = self.advance_log_start(state, effects, log_start),
+                _ => self.offload(state, effects, log_start)?,
             }
-        })?;
-        self.wake(wakeup);
-        Some(())
+            Some(())
+        })
     }
 
     /// Advances the local log start offset to `to`. The earlier records stay readable in remote storage.
-    fn offload(&self, state: &mut ReplicaState, to: Offset) -> Option<Wakeup> {
-        let mut effects = Effects::default();
+    fn offload(&self, state: &mut ReplicaState, effects: &mut Effects, to: Offset) -> Option<()> {
         let is_synced = self.location().reader.recovery_point() >= to;
         // Wait while the log is being copied to another directory, because the copy has different segment
         // boundaries and must start at one of them. Also wait while corruption may hide an abort marker,
@@ -184,9 +174,9 @@ impl Replica {
                 producer_state::snapshot(&state.partition.producers().at_local_start(to, &aborted));
             let log = state.log.as_mut()?;
             self.on_disk(|| log.offload(to, producers))?;
-            state.partition.on(Millis(0), Event::Offloaded { to }, &mut effects);
+            state.partition.on(Millis(0), Event::Offloaded { to }, effects);
         }
-        Some(self.publish(state, &effects))
+        Some(())
     }
 
     /// Removes the segments below the log start from the log. Returns the files that are left to remove.

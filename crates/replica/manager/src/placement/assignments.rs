@@ -12,7 +12,7 @@
 
 use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
 
-use ottla_codec::messages::AssignReplicasToDirsResponse;
+use ottla_codec::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use ottla_metadata::{directory, feature};
 use ottla_replica_core::requests::{self, ReplicaDirs};
 use ottla_service::Task;
@@ -24,7 +24,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use crate::{ControllerClient, DiskState, Replica, partition::IneligibleReason, registry::ReplicaRegistry};
+use crate::{ControllerClient, Replica, partition::IneligibleReason, registry::ReplicaRegistry};
 
 /// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
 const MAX_REPLICAS: usize = 2_250;
@@ -186,8 +186,10 @@ impl Assignments {
         let _ = self.unconfirmed_count.subscribe().wait_for(|left| *left == 0).await;
     }
 
-    /// Returns the assignments for the next request.
-    fn next_request(&self) -> ReplicaDirs {
+    /// Returns the next request with its assignments. `None` if there are none, or the broker is not
+    /// registered.
+    fn next_request(&self) -> Option<(AssignReplicasToDirsRequest, ReplicaDirs)> {
+        let broker_epoch = self.registry.broker_epoch()?;
         let (already_assigned, sent) = self.update(|pending| {
             // The metadata image is read under the queue's lock. If a newer image has a different directory,
             // applying it calls `assign` afterward, which queues this broker's directory again.
@@ -195,15 +197,12 @@ impl Assignments {
             (already_assigned, pending.sent.clone())
         });
         already_assigned.into_iter().for_each(|(id, dir)| self.confirm(id, dir));
-        sent
+        (!sent.is_empty()).then(|| (requests::assign_dirs(self.registry.node, broker_epoch, &sent), sent))
     }
 
     /// Allows a move to `dir` to complete, because the controller knows the new directory.
     fn confirm(&self, id: TopicPartitionId, dir: Uuid) {
-        let future = self
-            .registry
-            .by_id(id)
-            .and_then(|replica| replica.with_unless(DiskState::Stalled, |state| state.future.clone())?);
+        let future = self.registry.by_id(id).and_then(|replica| replica.future_log());
         if let Some(future) = future.filter(|future| future.dir.id() == Some(dir)) {
             future.assigned.store(true, Ordering::Release);
         }
@@ -251,22 +250,12 @@ impl Assignments {
 async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerClient>) {
     let mut backoff = BACKOFF;
     loop {
-        let Some(strong) = assignments.upgrade() else { return };
-        let node = strong.registry.node;
-        let broker_epoch = strong.registry.broker_epoch();
-        let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
-        drop(strong);
-        // Wait if the broker is not registered yet, or if there is nothing to send.
-        let broker_epoch = if sent.is_empty() { None } else { broker_epoch };
-        let Some(broker_epoch) = broker_epoch else {
+        let Some((request, sent)) = assignments.upgrade().and_then(|it| it.next_request()) else {
             signal.notified().await;
             continue;
         };
-        let response = controller.assign_dirs(requests::assign_dirs(node, broker_epoch, &sent)).await;
-        let Some(strong) = assignments.upgrade() else { return };
-        let retry = strong.handle_response(sent, response);
-        drop(strong);
-        if retry {
+        let response = controller.assign_dirs(request).await;
+        if assignments.upgrade().is_some_and(|it| it.handle_response(sent, response)) {
             tokio::time::sleep(backoff.next_wait()).await;
         } else {
             backoff.reset();

@@ -6,7 +6,7 @@ use ottla_metadata::{directory, feature};
 use ottla_types::TopicPartition;
 
 use crate::{
-    DiskCall, DiskState,
+    DiskCall,
     log_dirs::{Dir, Dirs},
     registry::ReplicaRegistry,
     settings::is_cordoned,
@@ -51,8 +51,7 @@ pub struct DirStatus {
     pub is_full: bool,
     /// Bytes of the journal that are in use, in steps of 1 MiB.
     pub journal_bytes: usize,
-    /// True if the disk is [`DiskState::Hung`] or still [`DiskState::Recovering`] from a hang. A disk that is
-    /// only [`DiskState::Stalled`] does not count.
+    /// True if the disk is hung, or still recovering from a hang. A disk that is only stalled does not count.
     pub hangs: bool,
     /// Number and total duration of the slow disk operations of each kind (read, write, sync, create).
     pub slow_calls: [(DiskCall, (u64, Duration)); DiskCall::ALL.len()],
@@ -131,8 +130,7 @@ pub(crate) fn describe(
         };
         add(location.dir.number, location.reader.size(), view.high_watermark - view.log_end, false);
         // If the disk is stalled, the future log is omitted rather than waiting for the replica's lock.
-        if let Some(future) = replica.with_unless(DiskState::Stalled, |state| state.future.clone()).flatten()
-        {
+        if let Some(future) = replica.future_log() {
             add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);
         }
     });

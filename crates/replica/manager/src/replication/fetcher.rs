@@ -23,6 +23,6 @@ mod takeover;
 mod task;
 mod truncation;
 
-pub use self::connection::{LeaderConnection, LeaderConnector, LeaderRequestError};
+pub use self::connection::{LeaderConnection, LeaderConnector};
+pub(crate) use self::manager::FetcherManager;
 pub use self::manager::ReplicationContext;
-pub(crate) use self::manager::{FetcherManager, FollowedLeader};

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_codec::messages::AlterPartitionResponse;
+use ottla_codec::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use ottla_metrics::Metrics;
 use ottla_replica_core::{
     Event, IsrOutcome, IsrProposal, IsrResponse,
@@ -107,6 +107,15 @@ impl AlterPartitionManager {
     pub(crate) fn take_proposals(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
         waiting.into_iter().filter_map(|id| Some((id, self.prepare_proposal(id)?))).collect()
+    }
+
+    /// Returns the next request with its proposals. `None` if there are none, or the broker is not
+    /// registered.
+    fn next_request(&self) -> Option<(AlterPartitionRequest, Proposals)> {
+        let broker_epoch = self.registry.broker_epoch()?;
+        let proposals: Proposals = self.take_proposals().into_iter().collect();
+        (!proposals.is_empty())
+            .then(|| (requests::alter_partition(self.registry.node, broker_epoch, &proposals), proposals))
     }
 
     /// Returns a leader's proposal. If the log must be synced first, starts the sync and postpones the
@@ -211,24 +220,12 @@ async fn run(
     controller: Arc<dyn ControllerClient>,
 ) {
     loop {
-        let Some(strong) = manager.upgrade() else { return };
-        let node = strong.registry.node;
-        let broker_epoch = strong.registry.broker_epoch();
-        let proposals: Proposals =
-            broker_epoch.map(|_| strong.take_proposals().into_iter().collect()).unwrap_or_default();
-        drop(strong);
-        // Wait if the broker is not registered yet, or if there is nothing to send.
-        let broker_epoch = if proposals.is_empty() { None } else { broker_epoch };
-        let Some(broker_epoch) = broker_epoch else {
+        let Some((request, proposals)) = manager.upgrade().and_then(|it| it.next_request()) else {
             signal.notified().await;
             continue;
         };
-        let response =
-            controller.alter_partition(requests::alter_partition(node, broker_epoch, &proposals)).await;
-        let Some(strong) = manager.upgrade() else { return };
-        let pause = strong.handle_response(proposals, response);
-        drop(strong);
-        if pause {
+        let response = controller.alter_partition(request).await;
+        if manager.upgrade().is_some_and(|it| it.handle_response(proposals, response)) {
             tokio::time::sleep(RETRY).await;
         }
     }

@@ -13,51 +13,33 @@ use ottla_metrics::SlidingWindow;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-/// Bytes of the latest samples.
-#[derive(Debug)]
-pub(crate) struct QuotaWindow(SlidingWindow);
-
-impl QuotaWindow {
-    /// Creates a window of `samples` (`replication.quota.window.num`), each `sample_ms` milliseconds long.
-    pub(crate) fn new(samples: usize, sample_ms: i64) -> Self {
-        Self(SlidingWindow::new(samples, sample_ms))
-    }
-
-    /// Adds bytes that were transferred.
-    pub(crate) fn record(&mut self, now: Millis, bytes: u64) {
-        self.0.add(now.0, bytes as f64);
-    }
-
-    /// True if more than `rate` bytes per second were transferred, on average since the oldest sample began.
-    pub(crate) fn is_above(&mut self, now: Millis, rate: i64) -> bool {
-        self.0.sum(now.0) * 1000.0 > rate.max(0) as f64 * self.0.span_ms(now.0) as f64
-    }
-}
-
 /// The rate of one direction.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     rate: AtomicI64,
-    window: Mutex<QuotaWindow>,
+    /// Bytes of the latest samples.
+    window: Mutex<SlidingWindow>,
 }
 
 impl Throttle {
     fn new(rate: i64, config: &ReplicationThrottle) -> Self {
-        let window = QuotaWindow::new(config.window_samples, i64::from(config.window_sample_seconds) * 1000);
+        let window =
+            SlidingWindow::new(config.window_samples, i64::from(config.window_sample_seconds) * 1000);
         Self { rate: AtomicI64::new(rate), window: Mutex::new(window) }
     }
 
-    fn set_rate(&self, rate: i64) {
-        self.rate.store(rate, Ordering::Relaxed);
-    }
-
+    /// True if the average since the oldest sample began is above the rate.
     pub(crate) fn is_exceeded(&self, now: Millis) -> bool {
         let rate = self.rate.load(Ordering::Relaxed);
-        rate < i64::MAX && self.window.lock().is_above(now, rate)
+        if rate == i64::MAX {
+            return false;
+        }
+        let mut window = self.window.lock();
+        window.sum(now.0) * 1000.0 > rate.max(0) as f64 * window.span_ms(now.0) as f64
     }
 
     pub(crate) fn record(&self, now: Millis, bytes: usize) {
-        self.window.lock().record(now, bytes as u64);
+        self.window.lock().add(now.0, bytes as f64);
     }
 }
 
@@ -79,8 +61,8 @@ impl Throttles {
     }
 
     pub(crate) fn set_rates(&self, config: &ReplicationThrottle) {
-        self.leader.set_rate(config.leader_rate);
-        self.follower.set_rate(config.follower_rate);
+        self.leader.rate.store(config.leader_rate, Ordering::Relaxed);
+        self.follower.rate.store(config.follower_rate, Ordering::Relaxed);
     }
 }
 
@@ -88,9 +70,20 @@ impl Throttles {
 mod tests {
     use super::*;
 
+    fn throttle(samples: usize) -> Throttle {
+        Throttle { rate: AtomicI64::new(0), window: Mutex::new(SlidingWindow::new(samples, 1000)) }
+    }
+
+    impl Throttle {
+        fn is_above(&self, now: Millis, rate: i64) -> bool {
+            self.rate.store(rate, Ordering::Relaxed);
+            self.is_exceeded(now)
+        }
+    }
+
     #[test]
     fn averages_rate_over_present_samples() {
-        let mut window = QuotaWindow::new(11, 1000);
+        let window = throttle(11);
         assert!(!window.is_above(Millis(0), 0), "nothing was sent");
         window.record(Millis(0), 1000);
         // A window is never shorter than a sample.
@@ -106,7 +99,7 @@ mod tests {
 
     #[test]
     fn forgets_bytes_when_samples_leave_window() {
-        let mut window = QuotaWindow::new(3, 1000);
+        let window = throttle(3);
         window.record(Millis(0), 90_000);
         for second in 1..3 {
             window.record(Millis(second * 1000), 1000);
@@ -118,13 +111,13 @@ mod tests {
         assert!(!window.is_above(Millis(60_000), 0));
         window.record(Millis(60_000), 500);
         assert!(!window.is_above(Millis(60_000), 500));
-        (0..1000).for_each(|at| window.record(Millis(70_000 + at * 1000), u64::MAX));
-        assert!(window.is_above(Millis(1_069_000), i64::MAX), "the sum does not overflow");
+        (0..1000).for_each(|at| window.record(Millis(70_000 + at * 1000), usize::MAX));
+        assert!(window.is_above(Millis(1_069_000), i64::MAX - 1), "the sum does not overflow");
     }
 
     #[test]
     fn limits_steady_stream_to_rate() {
-        let mut window = QuotaWindow::new(11, 1000);
+        let window = throttle(11);
         let mut sent = 0u64;
         let rate = 10_000;
         for now in 0..60_000 {

@@ -3,27 +3,11 @@
 //! Lists the registered controllers that have an endpoint for the listener on which the request arrived.
 //! `controller_id` is the active controller, or -1 if it is not in the list.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        BrokerId, DescribeClusterRequest, DescribeClusterResponse,
-        describe_cluster_response::DescribeClusterBroker,
-    },
-};
 use ottla_controller_core::MIN_RELEASE_FOR_CONTROLLER_CLIENTS;
-use ottla_metadata::{ImageCell, feature};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NO_LEADER};
+use ottla_metadata::feature;
+use ottla_types::NO_LEADER;
 
-use crate::{
-    Authorization, Handler, Quorum, Reply, RequestContext,
-    access::OMITTED,
-    access::denied::denied,
-    api::describe_cluster,
-    text::{message, wire},
-};
+use crate::{access::denied::denied, api::describe_cluster, prelude::*};
 
 pub(crate) struct DescribeCluster {
     pub(crate) image: Arc<ImageCell>,
@@ -60,36 +44,16 @@ impl Handler for DescribeCluster {
                 DescribeClusterResponse::default().with_error_code(ErrorCode::UNSUPPORTED_VERSION.0);
             return Reply::Now(refused.with_error_message(Some(wire(why))));
         }
-        let controllers: Vec<_> = image
-            .controllers
-            .values()
-            .filter_map(|controller| {
-                let endpoint = controller.listeners.iter().find(|listener| listener.name == ctx.listener)?;
-                Some(
-                    DescribeClusterBroker::default()
-                        .with_broker_id(BrokerId(controller.id))
-                        .with_host(wire(&endpoint.host))
-                        .with_port(endpoint.port.into())
-                        .with_rack(None),
-                )
-            })
-            .collect();
+        let controllers = image.controllers.values().filter_map(|controller| {
+            let endpoint = controller.listeners.iter().find(|listener| listener.name == ctx.listener)?;
+            Some(describe_cluster::node(controller.id, endpoint))
+        });
+        let controllers: Vec<_> = controllers.collect();
         let active = self.quorum.status().borrow().leader.unwrap_or(NO_LEADER);
         let active =
             if controllers.iter().any(|node| node.broker_id.0 == active) { active } else { NO_LEADER };
-        let with_operations = request.include_cluster_authorized_operations;
-        Reply::Now(
-            DescribeClusterResponse::default()
-                .with_cluster_id(self.cluster_id.clone())
-                .with_controller_id(BrokerId(active))
-                .with_brokers(controllers)
-                .with_endpoint_type(describe_cluster::CONTROLLERS)
-                .with_cluster_authorized_operations(if with_operations {
-                    ctx.cluster_operations()
-                } else {
-                    OMITTED
-                }),
-        )
+        let described = describe_cluster::response(ctx, &request, active, controllers);
+        Reply::Now(described.with_cluster_id(self.cluster_id.clone()))
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the
 //! observer has no records, or its log ends before the leader's log start, the response names the latest
-//! snapshot. Every record in the log is committed, so the high watermark is the log's end.
+//! snapshot. Only committed records are served, so the log appears to end at the high watermark.
 //!
 //! The response is sent immediately if it has records, a new high watermark, a truncation offset or a
 //! snapshot. Otherwise the request waits up to `max_wait_ms` for the log to grow.
@@ -17,24 +17,16 @@
 #[cfg(test)]
 mod tests;
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::{
-    StrBytes,
-    messages::{FetchRequest, TopicName, fetch_request::FetchPartition},
-};
-use ottla_metadata::ImageCell;
+use ottla_codec::messages::fetch_request::FetchPartition;
 use ottla_raft::SnapshotId;
-use ottla_security_core::acl::{Operation, Resource};
 use ottla_storage_core::{EpochEnd, LeaderEpochs};
-use ottla_types::{
-    Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId, WarnOnce, millis, warn_once,
-};
+use ottla_types::{Clock, LeaderEpoch, METADATA_TOPIC, Offset, WarnOnce, warn_once};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    Authorization, Handler, MetadataLogView, Quorum, Reply, RequestContext,
+    MetadataLogView,
     api::fetch::{FetchReply, PartitionReply, TopicReply},
+    prelude::*,
     quorum::quorum_leader::{QuorumLeader, check_leader},
 };
 

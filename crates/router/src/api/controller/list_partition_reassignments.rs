@@ -2,13 +2,9 @@
 //!
 //! Any controller can list the ongoing reassignments, because it answers from its own metadata image.
 
-use std::{ops::RangeInclusive, sync::Arc};
-
-use ottla_codec::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use ottla_controller_core::list_reassignments;
-use ottla_metadata::ImageCell;
 
-use crate::{Authorization, Handler, Reply, RequestContext, controller_request::ControllerRequest};
+use crate::prelude::*;
 
 pub(crate) struct ListPartitionReassignments {
     pub(crate) image: Arc<ImageCell>,

@@ -13,14 +13,10 @@
 //! A consumer's backlog read, which is a read of records that were not written recently, delays the response
 //! so that it does not slow down producers ([`schedule_pauses`]).
 
-use std::{sync::Arc, time::Duration};
-
-use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
 use ottla_replica_manager::{
     FetchIsolation, FetchPosition, FollowerFetch, HostedTopic, ReadRequest, ReadResult, Replica,
 };
-use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use super::{
     FetchContext, FetchParams,
@@ -28,8 +24,11 @@ use super::{
 };
 use crate::{
     fetch_session::{ChangeWatch, Mode, PartitionKey, PartitionRequest},
-    topics::topic_key::TopicKey,
-    topics::topic_ref::{TopicRef, not_hosted_error},
+    prelude::*,
+    topics::{
+        topic_key::TopicKey,
+        topic_ref::{TopicRef, not_hosted_error},
+    },
 };
 
 /// The read result for one partition. `replica` is `None` if this broker does not have the partition.

@@ -1,15 +1,8 @@
 //! Extracts the parameters and partitions of a Fetch request, and checks them before anything is read.
 
-use std::{
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    sync::Arc,
-};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use ottla_codec::messages::{FetchRequest, TopicName};
-use ottla_metadata::Image;
 use ottla_replica_manager::{FetchIsolation, REPAIR_TAG};
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, TopicId, millis};
 
 use super::{
     FetchContext, FetchParams,
@@ -17,12 +10,12 @@ use super::{
     versions::{knows_follower_fetching, names_leaders, uses_ids},
 };
 use crate::{
-    RequestContext,
     fetch_session::{
         AuthorizerIdentity, INITIAL_EPOCH, Mode, PartitionKey, PartitionRequest, ReadConditions,
         SessionOwner, SessionRequest,
     },
-    text::{truncate, wire},
+    prelude::*,
+    text::truncate,
     topics::topic_key::TopicKey,
 };
 

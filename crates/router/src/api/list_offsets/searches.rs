@@ -12,19 +12,16 @@
 //!    does when a download completes. At the deadline, the response is sent with the placeholders that are
 //!    left.
 
-use std::{sync::Arc, time::Duration};
-
-use ottla_codec::messages::ListOffsetsResponse;
 use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_replica_manager::{DiskState, Isolation, LongPoll, OffsetQuery, Replica};
-use ottla_types::{ErrorCode, LeaderEpoch};
+use ottla_types::LeaderEpoch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    memory::{CONSOLE_MAX_BYTES, SearchMemory, SearchReservation},
+    memory::{SearchMemory, SearchReservation},
     partition_response,
 };
-use crate::{Reply, RequestContext};
+use crate::prelude::*;
 
 /// Time for which searches run synchronously in the handler. The remaining ones run one at a time in the
 /// reply's future, so that they are canceled when the connection closes.
@@ -141,10 +138,7 @@ impl Searches {
     /// Puts the result of a search into the response, unless the search must wait.
     fn attempt(&mut self, search: &Search, mut reservation: SearchReservation<'_>) -> Option<Wait> {
         let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
-        // Searches from Ottla's web console have a lower memory limit. Its connections are the only ones on
-        // which `user` is set.
-        let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
-        let mut try_reserve = |bytes| bytes <= limit && reservation.try_grow_to(bytes);
+        let mut try_reserve = |bytes| reservation.try_grow_to(bytes);
         let result = replica.list_offset_within(query, isolation, leader_epoch, &mut try_reserve);
         if let Some(bytes) = reservation.needed_bytes {
             return Some(Wait::Memory(bytes));

@@ -18,13 +18,9 @@
 
 use std::{collections::HashSet, sync::atomic::Ordering};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{
-        TopicName,
-        produce_request::{PartitionProduceData, TopicProduceData},
-        produce_response::{BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse},
-    },
+use ottla_codec::messages::{
+    produce_request::{PartitionProduceData, TopicProduceData},
+    produce_response::{BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse},
 };
 use ottla_net::blocking::{TimeSlice, block_in_place_if};
 use ottla_records::{
@@ -34,7 +30,7 @@ use ottla_records::{
 use ottla_replica_core::refused::{BatchStream, RecentRefusals};
 use ottla_replica_manager::{AppendOptions, AppendResult, HostedTopic, ProduceRefusal};
 use ottla_storage_core::Origin;
-use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId};
+use ottla_types::MAX_TOPIC_NAME;
 use tracing::debug;
 
 use super::{
@@ -43,8 +39,7 @@ use super::{
     uses_ids,
 };
 use crate::{
-    RequestContext, api::ottla_schemas::is_owned_by_registry, repeats::merge_repeats,
-    topics::topic_ref::TopicRef,
+    api::ottla_schemas::is_owned_by_registry, prelude::*, repeats::merge_repeats, topics::topic_ref::TopicRef,
 };
 
 /// If a partition's records are larger than this many bytes, their append must not block a Tokio worker

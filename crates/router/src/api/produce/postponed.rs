@@ -6,16 +6,13 @@
 //! for the disks and then for the schemas, without occupying a thread. It then tries each postponed batch
 //! once more, and replaces the batch's placeholder in the response with the result.
 
-use std::{sync::Arc, time::Duration};
-
 use ottla_codec::messages::produce_request::PartitionProduceData;
 use ottla_net::blocking::TimeSlice;
 use ottla_replica_manager::Replica;
-use ottla_types::TopicId;
 use tokio::time::{Instant, sleep};
 
 use super::{Appender, ProduceProgress, appending::Appending, uses_ids};
-use crate::{RequestContext, topics::topic_ref::TopicRef};
+use crate::{prelude::*, topics::topic_ref::TopicRef};
 
 /// Interval at which a hung disk is polled.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,10 +1,9 @@
 //! Keeps applications from writing to internal topics. The check of the client id only prevents mistakes,
 //! because a client can choose any id. Protection against attacks requires ACLs.
 
-use ottla_security_core::acl::{Operation, Resource};
-use ottla_types::{ErrorCode, NodeId, REMOTE_METADATA_TOPIC, is_protected_topic};
+use ottla_types::{REMOTE_METADATA_TOPIC, is_protected_topic};
 
-use crate::RequestContext;
+use crate::prelude::*;
 
 /// Client id of Kafka's own admin client, which may write to all internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";

@@ -12,19 +12,13 @@
 
 use std::collections::HashMap;
 
-use ottla_codec::messages::ProduceRequest;
-use ottla_coordinator_manager::{
-    Coordinators,
-    transactions::{Producer, Transactions},
-};
+use ottla_coordinator_manager::transactions::{Producer, Transactions};
 use ottla_records::BatchHeader;
-use ottla_replica_manager::{ProduceRefusal, ReplicaManager, Verification};
-use ottla_types::{ErrorCode, TopicId, TopicPartition};
+use ottla_replica_manager::{ProduceRefusal, Verification};
+use ottla_types::TopicPartition;
 
 use super::uses_ids;
-use crate::{
-    coordinators::transactions::add_or_verify_partitions, text::shared, topics::topic_ref::TopicRef,
-};
+use crate::{coordinators::transactions::add_or_verify_partitions, prelude::*, topics::topic_ref::TopicRef};
 
 /// The partitions that a transaction writes to for the first time, each with its verification or an error.
 pub(super) type VerifiedPartitions = HashMap<TopicPartition, Result<Verification, ErrorCode>>;

@@ -1,13 +1,9 @@
 //! Validates a StreamsGroupHeartbeat request, and copies its fields out of the frame for the coordinator.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use ottla_codec::{
-    StrBytes,
-    messages::{StreamsGroupHeartbeatRequest as Request, TopicName, streams_group_heartbeat_request as sent},
+use ottla_codec::messages::{
+    StreamsGroupHeartbeatRequest as Request, streams_group_heartbeat_request as sent,
 };
 use ottla_coordinator_manager::groups::{
     modern::JOIN_EPOCH,
@@ -16,13 +12,12 @@ use ottla_coordinator_manager::groups::{
         Task, TopicInfo, Topology,
     },
 };
-use ottla_types::{ApiError, ErrorCode, is_internal_topic};
+use ottla_types::is_internal_topic;
 
 use crate::{
-    RequestContext,
     api::metadata::check_name,
     coordinators::modern::{may_describe, member_heartbeat},
-    text::shared,
+    prelude::*,
 };
 
 /// True if clients of the version can describe their topology.
@@ -109,11 +104,7 @@ fn owned_tasks(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
         };
         for ids in list {
             let id = subtopology_id(&ids.subtopology_id)?;
-            tasks.extend(ids.partitions.iter().map(|&partition| Task {
-                role,
-                subtopology: id.clone(),
-                partition,
-            }));
+            tasks.extend(ids.partitions.iter().map(|&partition| Task::new(role, &id, partition)));
         }
     }
     Ok(Some(tasks))

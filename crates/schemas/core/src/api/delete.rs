@@ -10,7 +10,7 @@ use super::{
     versions::{select, subject_not_found},
 };
 use crate::{
-    Decision, MAX_APPEND_BYTES, Response,
+    Append, Decision, MAX_APPEND_BYTES, Response,
     append::batch_bytes,
     json::{Object, array},
     key::{Key, Kind},
@@ -27,10 +27,7 @@ impl RequestContext<'_> {
         let live: Vec<_> = versions.iter().filter(|version| !version.is_deleted).cloned().collect();
         let numbers = |versions: &[Arc<Version>]| array(versions.iter().map(|it| it.number.to_string()));
         match (self.query.permanent, live.is_empty()) {
-            (true, true) => {
-                self.check_unreferenced(versions)?;
-                self.remove(subject, versions, true, numbers(versions))
-            }
+            (true, true) => self.remove(subject, versions, true, numbers(versions)),
             (false, false) => {
                 self.check_unreferenced(&live)?;
                 // Compaction keeps only the subject's last `DELETE_SUBJECT` record, so each one must cover
@@ -39,12 +36,10 @@ impl RequestContext<'_> {
                 let record = Key::new(Kind::DeleteSubject, subject).record(value.end());
                 self.change(vec![record], numbers(&live), format!("soft-delete subject {subject:?}"))
             }
-            (true, false) => Err(Code::SubjectNotSoftDeleted.with_message(&format!(
-                "Subject '{subject}' has live versions. Delete it without 'permanent' first."
-            ))),
-            (false, true) => Err(Code::SubjectSoftDeleted.with_message(&format!(
-                "Subject '{subject}' is soft-deleted. Set permanent=true to remove it."
-            ))),
+            (true, false) => Code::SubjectNotSoftDeleted
+                .fail(format!("Subject '{subject}' has live versions. Delete it without 'permanent' first.")),
+            (false, true) => Code::SubjectSoftDeleted
+                .fail(format!("Subject '{subject}' is soft-deleted. Set permanent=true to remove it.")),
         }
     }
 
@@ -65,19 +60,16 @@ impl RequestContext<'_> {
         let name = format!("Version {number} of subject '{subject}'");
         let one = std::slice::from_ref(version);
         match (self.query.permanent, version.is_deleted) {
-            (true, true) => {
-                self.check_unreferenced(one)?;
-                self.remove(subject, one, versions.len() == 1, number.to_string())
-            }
+            (true, true) => self.remove(subject, one, versions.len() == 1, number.to_string()),
             (false, false) => {
                 self.check_unreferenced(one)?;
                 let audit = format!("soft-delete version {number} of subject {subject:?}");
                 self.change(vec![version.record(true)], number.to_string(), audit)
             }
-            (true, false) => Err(Code::VersionNotSoftDeleted
-                .with_message(&format!("{name} is live. Delete it without 'permanent' first."))),
-            (false, true) => Err(Code::VersionSoftDeleted
-                .with_message(&format!("{name} is soft-deleted. Set permanent=true to remove it."))),
+            (true, false) => Code::VersionNotSoftDeleted
+                .fail(format!("{name} is live. Delete it without 'permanent' first.")),
+            (false, true) => Code::VersionSoftDeleted
+                .fail(format!("{name} is soft-deleted. Set permanent=true to remove it.")),
         }
     }
 
@@ -88,7 +80,7 @@ impl RequestContext<'_> {
         let state = self.registry.state();
         if state.versions.context(context).is_some_and(|ids| !ids.is_empty()) {
             let message = format!("The context '{context}' has subjects. Delete them permanently first.");
-            return Err(Code::ContextNotEmpty.with_message(&message));
+            return Code::ContextNotEmpty.fail(message);
         }
         let records = state.tombstones(&Key::new(Kind::Context, context));
         let response = Response { status: 204, ..Response::ok(String::new()) };
@@ -116,10 +108,10 @@ impl RequestContext<'_> {
                 false => "another schema".into(),
             };
             let how = if self.query.permanent { " permanently" } else { "" };
-            return Err(Code::Referenced.with_message(&format!(
+            return Code::Referenced.fail(format!(
                 "Version {} of subject '{}' is referenced by {name}. Delete that one{how} first.",
                 version.number, version.subject
-            )));
+            ));
         }
         Ok(())
     }
@@ -136,12 +128,14 @@ impl RequestContext<'_> {
         are_last: bool,
         body: String,
     ) -> ApiResult<Decision> {
+        self.check_unreferenced(versions)?;
         let mut records = Vec::new();
         let mut bytes = 0;
         for (count, version) in versions.iter().rev().enumerate() {
             if bytes > MAX_APPEND_BYTES / 2 {
                 let audit = format!("permanently delete {count} versions of subject {subject:?}");
-                return self.append(records, None, audit).map(Decision::Append);
+                let whole_response = Some(Response::ok(body));
+                return Ok(Decision::Append(Append { whole_response, ..self.append(records, None, audit)? }));
             }
             let tombstones = self.registry.state().tombstones(&version.key());
             bytes += batch_bytes(&tombstones);

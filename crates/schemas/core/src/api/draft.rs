@@ -52,7 +52,7 @@ pub(super) struct Draft<'a> {
 }
 
 pub(super) fn invalid_schema(reason: Invalid) -> Response {
-    Code::InvalidSchema.with_message(&format!("Invalid schema. {reason}"))
+    Code::InvalidSchema.with_message(format!("Invalid schema. {reason}"))
 }
 
 /// Adds a hint if the sender has probably left `schemaType` out by mistake.
@@ -111,9 +111,7 @@ impl RequestContext<'_> {
             )));
         }
         if text.len() > MAX_SCHEMA_BYTES {
-            return Err(
-                Code::TooLarge.with_message("The schema is larger than 1 MiB. Split it with references.")
-            );
+            return Code::TooLarge.fail("The schema is larger than 1 MiB. Split it with references.");
         }
         self.resolve_reference_versions(context, &mut references).map_err(invalid_schema)?;
         let normalizes = self.query.normalize || config.normalize == Some(true);
@@ -154,7 +152,7 @@ impl RequestContext<'_> {
     pub(super) fn parse_new(&self, context: &str, content: &Arc<SchemaContent>) -> ApiResult<ParsedSchema> {
         let source = self.source(context, content).map_err(invalid_schema)?;
         let limit = &self.registry.cache.limit;
-        limit.check_size(&source).map_err(|reason| Code::TooLarge.with_message(&reason.0))?;
+        limit.check_size(&source).map_err(|reason| Code::TooLarge.with_message(reason.0))?;
         limit.parse(&source, &self.parse_permit).map_err(|reason| invalid_schema(with_hint(reason, content)))
     }
 
@@ -169,7 +167,7 @@ impl RequestContext<'_> {
         let hint = if draft.sent.references.is_empty() { "" } else { REFERENCES_HINT };
         let hint = if is_shifted { SHIFTED_HINT } else { hint };
         let not_found =
-            || Code::SchemaNotFound.with_message(&format!("Schema not found in subject '{subject}'.{hint}"));
+            || Code::SchemaNotFound.with_message(format!("Schema not found in subject '{subject}'.{hint}"));
         Ok(self.render(found.ok_or_else(not_found)?, ResponseFormat::Object))
     }
 
@@ -177,11 +175,8 @@ impl RequestContext<'_> {
     /// select another Protobuf message.
     pub(super) fn print_draft(&self, draft: &Draft<'_>) -> ApiResult<String> {
         let parsed = self.parse_draft(draft)?;
-        Ok(parsed.print(if parsed.has_shifted_indexes(self.query.normalize) {
-            Form::Stored
-        } else {
-            draft.form
-        }))
+        let is_shifted = parsed.has_shifted_indexes(self.query.normalize);
+        Ok(parsed.print(if is_shifted { Form::Stored } else { draft.form }))
     }
 
     /// Returns the candidate that has the same schema as the draft. Of several, it prefers the one that
@@ -257,9 +252,7 @@ impl RequestContext<'_> {
         }
         let parsed = self.parse(version).ok();
         if self.work.is_exhausted() {
-            return Err(
-                Code::Timeout.with_message("The subject has too many versions for one search. Try again.")
-            );
+            return Code::Timeout.fail("The subject has too many versions for one search. Try again.");
         }
         let key = parsed.map(|parsed| meaning_key(&parsed.meanings(false)[0], &version.content.contract));
         // Do not cache a failure that may be due to a missing reference, which could still be imported.

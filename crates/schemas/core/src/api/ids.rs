@@ -33,7 +33,7 @@ const MAX_FAST_PATH_VERSIONS: usize = 8;
 const MAX_FAST_PATH_BYTES: usize = 64 << 10;
 
 fn not_found(name: SchemaId) -> Response {
-    Code::SchemaNotFound.with_message(&format!("Schema {name} not found."))
+    Code::SchemaNotFound.with_message(format!("Schema {name} not found."))
 }
 
 /// Returns the version of `subject` that has this id, preferring one that is not soft-deleted.

@@ -45,9 +45,7 @@ impl RequestContext<'_> {
         let mut body = String::from("[");
         for version in self.query.page(listed) {
             if body.len() > max {
-                return Err(
-                    Code::TooLarge.with_message("The list is too long. Read it with 'offset' and 'limit'.")
-                );
+                return Code::TooLarge.fail("The list is too long. Read it with 'offset' and 'limit'.");
             }
             if body.len() > 1 {
                 body.push(',');
@@ -61,11 +59,9 @@ impl RequestContext<'_> {
     /// those that have a subject which the user may read.
     pub(super) fn list_contexts(&self) -> String {
         let state = self.registry.state();
-        let existing = state
-            .versions
-            .contexts()
-            .iter()
-            .filter(|(name, context)| !context.is_empty() || state.value(Kind::Context, name).is_some());
+        let contexts = state.versions.contexts().iter();
+        let existing =
+            contexts.filter(|(name, it)| !it.is_empty() || state.value(Kind::Context, name).is_some());
         let mut names: BTreeSet<_> = existing.map(|(name, _)| name.clone()).collect();
         drop(state);
         if !self.permissions.allows(Operation::Describe, Resource::CLUSTER) {

@@ -110,10 +110,8 @@ impl Registry {
     ) -> (Result<Source, Invalid>, usize) {
         let mut walk = Walk::default();
         let walked = self.walk(context, content, &mut walk);
-        (
-            walked.map(|()| Source { content: content.clone(), references: walk.resolved }),
-            content.bytes() + walk.bytes,
-        )
+        let source = walked.map(|()| Source { content: content.clone(), references: walk.resolved });
+        (source, content.bytes() + walk.bytes)
     }
 
     /// Returns the version that a reference names, even if it is soft-deleted.

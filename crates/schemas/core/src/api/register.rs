@@ -28,14 +28,11 @@ use crate::{
     version::Version,
 };
 
-fn not_permitted(message: &str) -> Response {
-    Code::NotPermitted.with_message(message)
-}
-
 /// Returns the next version number. A soft-deleted version still occupies its number.
 fn next_number(versions: &[Arc<Version>]) -> ApiResult<i32> {
     let last = versions.last().map_or(0, |version| version.number.max(0));
-    last.checked_add(1).ok_or_else(|| not_permitted("The subject has no version number left."))
+    last.checked_add(1)
+        .ok_or_else(|| Code::NotPermitted.with_message("The subject has no version number left."))
 }
 
 impl RequestContext<'_> {
@@ -66,7 +63,7 @@ impl RequestContext<'_> {
             return Ok(respond(existing.registration_response()));
         }
         if subject::is_context_or_global(subject) {
-            return Err(Code::InvalidSubject.with_message("The subject's name is empty."));
+            return Code::InvalidSubject.fail("The subject's name is empty.");
         }
         subject::check_scope(subject)?;
         self.check_writable(subject)?;
@@ -74,15 +71,15 @@ impl RequestContext<'_> {
             (false, None) => self.add(subject, versions, draft, &config, reservations)?,
             (true, Some(id)) => self.import(subject, versions, &draft, id, reservations)?,
             (false, Some(_)) => {
-                return Err(not_permitted(&format!(
+                return Code::NotPermitted.fail(format!(
                     "Subject '{subject}' accepts an 'id' only in IMPORT mode. Set that mode with PUT /mode."
-                )));
+                ));
             }
             (true, None) => {
-                return Err(not_permitted(&format!(
+                return Code::NotPermitted.fail(format!(
                     "Subject '{subject}' is in IMPORT mode, so a new version needs an 'id'. To end the \
                      import, set the mode READWRITE with PUT /mode."
-                )));
+                ));
             }
         }))
     }
@@ -97,23 +94,24 @@ impl RequestContext<'_> {
         reservations: &IdReservations,
     ) -> ApiResult<Append> {
         if config.validates_rules == Some(true) && draft.contract.rule_set.is_some() {
-            return Err(not_permitted("This registry cannot validate rules. Set validateRules to false."));
+            return Code::NotPermitted
+                .fail("This registry cannot validate rules. Set validateRules to false.");
         }
         let number = next_number(versions)?;
         if draft.version.is_some_and(|requested| requested != number) {
             let message =
                 format!("The next version of '{subject}' is {number}. Only IMPORT mode takes another.");
-            return Err(Code::InvalidSchema.with_message(&message));
+            return Code::InvalidSchema.fail(message);
         }
         let sent = &draft.sent;
         self.check_live(draft.context, &sent.references).map_err(invalid_schema)?;
         let comparison = self.compare(&draft, versions, config)?;
         if !comparison.problems.is_empty() {
-            return Err(Code::Incompatible.with_message(&format!(
+            return Code::Incompatible.fail(format!(
                 "The schema is incompatible with an earlier schema of '{subject}' under {}. {}",
                 config.level(),
                 comparison.problems.join(" ")
-            )));
+            ));
         }
         let mut contract = draft.contract.with_canonical_rules();
         if sent.contract.metadata.is_none() {
@@ -149,7 +147,8 @@ impl RequestContext<'_> {
             state.versions.versions_with_id(context, *id).next().is_some_and(|it| *it.content == *content)
         });
         existing_id.or_else(|| state.next_id(reservations, context)).ok_or_else(|| {
-            not_permitted(&format!("The context '{context}' has no id left. Use another one."))
+            Code::NotPermitted
+                .with_message(format!("The context '{context}' has no id left. Use another one."))
         })
     }
 
@@ -167,22 +166,22 @@ impl RequestContext<'_> {
         self.require_cluster()?;
         let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
         if versions.iter().any(|version| version.number == number && version.id != id) {
-            return Err(not_permitted(&format!(
+            return Code::NotPermitted.fail(format!(
                 "Version {number} of subject '{subject}' has another id. Leave out 'version' to add the \
                  schema as the next version."
-            )));
+            ));
         }
         let holder = self.registry.state().versions.versions_with_id(draft.context, id).next().cloned();
         let assigned = self.registry.state().reservation(reservations, draft.context).assigned;
         let may_be_reused = holder.is_none() && (1..=assigned).contains(&id);
         let content = match &holder {
             Some(holder) if self.find_equal_version(draft, vec![holder])?.is_some() => holder.content.clone(),
-            Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
+            Some(_) => return Code::NotPermitted.fail(format!("The id {id} belongs to another schema.")),
             None if may_be_reused && !self.query.force => {
-                return Err(not_permitted(&format!(
+                return Code::NotPermitted.fail(format!(
                     "A deleted or lost schema may have had the id {id}, and old records would get the wrong \
                      schema. If no record has this id for another schema, add ?force=true to the URL."
-                )));
+                ));
             }
             None => self.imported_content(draft)?,
         };
@@ -218,9 +217,8 @@ impl RequestContext<'_> {
         let is_new = context != DEFAULT_CONTEXT && state.versions.context(context).is_none();
         let reserved_contexts = reservations.contexts().into_iter().filter(|it| *it != context).count();
         if is_new && state.versions.contexts().len().max(reserved_contexts) >= MAX_CONTEXTS {
-            return Err(not_permitted(&format!(
-                "The registry has {MAX_CONTEXTS} contexts. Use one of them."
-            )));
+            return Code::NotPermitted
+                .fail(format!("The registry has {MAX_CONTEXTS} contexts. Use one of them."));
         }
         let new_id = (!is_import && state.is_free(context, *id)).then(|| (context.to_owned(), *id));
         let reservations = Vec::from_iter(state.reserve(reservations, context, *id, new_id.is_some()));

@@ -25,7 +25,7 @@ fn describe(scope: &str) -> String {
 }
 
 fn no_own(code: Code, setting: &str, scope: &str) -> Response {
-    code.with_message(&format!("Subject '{scope}' has no {setting} of its own."))
+    code.with_message(format!("Subject '{scope}' has no {setting} of its own."))
 }
 
 fn mode_body(mode: &str) -> String {
@@ -43,10 +43,8 @@ impl RequestContext<'_> {
     pub(super) fn config(&self, scope: &str) -> Config {
         let mut config = self.own_config(scope).unwrap_or_default();
         let alias = config.alias.take();
-        config = inheritance_chain(scope)[1..]
-            .iter()
-            .filter_map(|above| self.own_config(above))
-            .fold(config, Config::or);
+        let chain = inheritance_chain(scope);
+        config = chain[1..].iter().filter_map(|above| self.own_config(above)).fold(config, Config::or);
         config.alias = alias;
         config
     }
@@ -71,8 +69,7 @@ impl RequestContext<'_> {
             mode => {
                 let scope_name =
                     if scope.is_empty() { "The registry".into() } else { format!("Subject '{scope}'") };
-                Err(Code::NotPermitted
-                    .with_message(&format!("{scope_name} is in {mode:.40} mode. Set READWRITE first.")))
+                Code::NotPermitted.fail(format!("{scope_name} is in {mode:.40} mode. Set READWRITE first."))
             }
         }
     }
@@ -125,9 +122,7 @@ impl RequestContext<'_> {
         if let Some(alias) = requested.alias.as_deref().filter(|alias| !alias.is_empty()) {
             let target = subject::qualify(subject::context_of(scope), alias);
             if subject::is_context_or_global(scope) || subject::is_context_or_global(&target) {
-                return Err(
-                    Code::InvalidConfig.with_message("An alias and its target must both be subjects.")
-                );
+                return Code::InvalidConfig.fail("An alias and its target must both be subjects.");
             }
             subject::check_scope(&target)?;
         }
@@ -167,28 +162,22 @@ impl RequestContext<'_> {
         subject::check_scope(scope)?;
         let word = self.body_members()?.take::<String>("mode").ok().flatten();
         let Some(mode) = word.and_then(|word| one_of(&MODES, &word)) else {
-            return Err(
-                Code::InvalidMode.with_message(&format!("Invalid mode. Use one of {}.", MODES.join(", ")))
-            );
+            return Code::InvalidMode.fail(format!("Invalid mode. Use one of {}.", MODES.join(", ")));
         };
         if mode == IMPORT {
             self.require_cluster()?;
             if !self.query.force && self.mode(scope) != IMPORT && self.has_live_versions(scope) {
                 let message = "IMPORT mode is refused, because schemas are already registered and their ids \
                                may conflict. To import anyway, add ?force=true to the URL.";
-                return Err(Code::NotPermitted.with_message(message));
+                return Code::NotPermitted.fail(message);
             }
         }
         if self.own_mode(scope).as_deref() == Some(mode) {
             return Ok(respond(mode_body(mode)));
         }
         let audit = format!("set the mode of {} to {mode}", describe(scope));
-        self.put(
-            Key::new(Kind::Mode, scope),
-            value_of(scope).text("mode", mode).end(),
-            mode_body(mode),
-            audit,
-        )
+        let value = value_of(scope).text("mode", mode).end();
+        self.put(Key::new(Kind::Mode, scope), value, mode_body(mode), audit)
     }
 
     pub(super) fn delete_mode(&self, scope: &str) -> ApiResult<Decision> {

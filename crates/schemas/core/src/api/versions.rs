@@ -15,11 +15,11 @@ use crate::{
 };
 
 pub(super) fn subject_not_found(subject: &str) -> Response {
-    Code::SubjectNotFound.with_message(&format!("Subject '{subject}' not found."))
+    Code::SubjectNotFound.with_message(format!("Subject '{subject}' not found."))
 }
 
 pub(super) fn version_not_found(subject: &str, number: i32) -> Response {
-    Code::VersionNotFound.with_message(&format!("Version {number} not found in subject '{subject}'."))
+    Code::VersionNotFound.with_message(format!("Version {number} not found in subject '{subject}'."))
 }
 
 /// Returns the versions that are visible to a read, newest first. Fails with "subject not found" if there are
@@ -94,14 +94,12 @@ impl RequestContext<'_> {
     /// Returns the newest version whose metadata has all the properties of the query.
     pub(super) fn with_metadata(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
         if self.query.keys.len() != self.query.values.len() {
-            return Err(Code::BadRequest.with_message("Each parameter 'key' needs one parameter 'value'."));
+            return Code::BadRequest.fail("Each parameter 'key' needs one parameter 'value'.");
         }
         let required_properties: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
         for version in visible(subject, versions, self.query.deleted)? {
             if !self.work.try_charge_bytes(version.content.contract.bytes()) {
-                return Err(
-                    Code::TooLarge.with_message("The subject has too much metadata. Delete old versions.")
-                );
+                return Code::TooLarge.fail("The subject has too much metadata. Delete old versions.");
             }
             let properties = version.content.contract.properties();
             if required_properties
@@ -111,7 +109,6 @@ impl RequestContext<'_> {
                 return Ok(self.render(version, ResponseFormat::Object));
             }
         }
-        Err(Code::SchemaNotFound
-            .with_message(&format!("Schema not found. No version of '{subject}' has this metadata.")))
+        Code::SchemaNotFound.fail(format!("Schema not found. No version of '{subject}' has this metadata."))
     }
 }

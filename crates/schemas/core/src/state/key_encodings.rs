@@ -75,11 +75,8 @@ impl KeyEncodings {
 
     /// Returns the tombstones that other registries have left out.
     pub(super) fn missing_tombstones(&self) -> impl Iterator<Item = Record> {
-        self.needs_tombstones
-            .iter()
-            .filter_map(|key| self.by_key.get(key))
-            .flatten()
-            .map(|bytes| tombstone(bytes))
+        let encodings = self.needs_tombstones.iter().filter_map(|key| self.by_key.get(key));
+        encodings.flatten().map(|bytes| tombstone(bytes))
     }
 
     pub(super) fn bytes(&self) -> usize {

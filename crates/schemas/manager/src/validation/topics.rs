@@ -106,23 +106,16 @@ impl MetricsSource for Validator {
         text.counter("ottla_schema_validation_failed_waits_total", "Requests that could not get new schemas")
             .value(validator_state.failed_waits.get());
         // Deduplicate by name, because a recreated topic briefly has two entries.
-        let topics: BTreeMap<_, _> = validator_state
-            .topics
-            .all
-            .read()
-            .values()
-            .map(|topic| (topic.name.clone(), topic.clone()))
-            .collect();
-        let label = |topic: &Topic| Labels::new(&[("topic", &topic.name)]);
-        let mut checked = text.counter("ottla_schema_validation_checked_records_total", "Checked records");
-        topics.values().for_each(|topic| checked.sample(&label(topic), topic.checked.get()));
-        let mut unchecked =
-            text.counter("ottla_schema_validation_unchecked_records_total", "Records accepted unchecked");
-        topics.values().for_each(|topic| unchecked.sample(&label(topic), topic.unchecked.get()));
+        let all = validator_state.topics.all.read().clone();
+        let topics: BTreeMap<_, _> = all.values().map(|topic| (&topic.name, topic)).collect();
+        text.counter("ottla_schema_validation_checked_records_total", "Checked records")
+            .by("topic", topics.iter().map(|(name, topic)| (name, topic.checked.get())));
+        text.counter("ottla_schema_validation_unchecked_records_total", "Records accepted unchecked")
+            .by("topic", topics.iter().map(|(name, topic)| (name, topic.unchecked.get())));
         let mut invalid = text.counter("ottla_schema_validation_invalid_records_total", "Invalid records");
         for topic in topics.values() {
             for (reason, count) in InvalidReason::NAMES.iter().zip(&topic.invalid) {
-                invalid.sample(&label(topic).with("reason", reason), count.get());
+                invalid.sample(&Labels::new(&[("topic", &topic.name), ("reason", reason)]), count.get());
             }
         }
     }

@@ -110,13 +110,10 @@ impl Authentication {
     pub fn stage(&self) -> Stage {
         match self.progress {
             Progress::Handshake => Stage::Handshake,
-            Progress::Tokens { framed, .. } | Progress::OtherMechanism { framed, .. } => {
-                if framed {
-                    Stage::Token
-                } else {
-                    Stage::RawToken
-                }
+            Progress::Tokens { framed: true, .. } | Progress::OtherMechanism { framed: true, .. } => {
+                Stage::Token
             }
+            Progress::Tokens { .. } | Progress::OtherMechanism { .. } => Stage::RawToken,
             Progress::Done => Stage::Requests,
         }
     }

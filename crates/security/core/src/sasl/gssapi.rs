@@ -9,7 +9,7 @@ use std::fmt;
 use ottla_config::{KerberosIdentity, KerberosServerConfig};
 
 use super::exchange::{Identity, Refusal, SaslContext, Step};
-use crate::{KerberosNameRules, Principal};
+use crate::KerberosNameRules;
 
 /// The bit that means "no security layer".
 const NO_PROTECTION: u8 = 1;
@@ -114,7 +114,7 @@ fn choose(
     let user = user.map_err(|why| {
         format!("Failed to set name for '{client}' based on Kerberos authentication rules: {why}")
     })?;
-    Ok(Step::Done(Vec::new(), Identity { principal: Principal::user(&user), expires: None }))
+    Ok(Step::Done(Vec::new(), Identity::user(&user)))
 }
 
 /// The client's side of an exchange.

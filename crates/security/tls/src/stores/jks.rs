@@ -1,6 +1,8 @@
 //! Parses Java's legacy key store formats, JKS and JCEKS, which differ in how keys are encrypted. No
 //! maintained library reads them.
 
+use pkcs8::der::Decode;
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};
 
@@ -69,31 +71,25 @@ impl KeyEntry {
         if self.is_jceks {
             return encrypted::decrypt(&self.encrypted, password).ok();
         }
-        // The key is wrapped in a DER sequence of an algorithm identifier and an octet string.
-        let mut sequence = element(&mut &*self.encrypted, 0x30)?;
-        element(&mut sequence, 0x30)?;
-        let mut protected = element(&mut sequence, 0x04)?;
+        let info = EncryptedPrivateKeyInfo::from_der(&self.encrypted).ok()?;
         let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
         let hash = |more: &[u8]| Sha1::new().chain_update(&password).chain_update(more).finalize();
         // The octet string holds a salt, the key XORed with a chain of hashes that starts from the salt, and
         // a hash of the plain key, which shows whether the password is right.
-        let salt = take(&mut protected, HASH)?;
-        let length = protected.len().checked_sub(HASH)?;
-        let encrypted = take(&mut protected, length)?;
+        let (salt, rest) = info.encrypted_data.as_bytes().split_at_checked(HASH)?;
+        let (encrypted, check) = rest.split_last_chunk::<HASH>()?;
         let mut mask = hash(salt);
         let mut key = Vec::with_capacity(encrypted.len());
         for part in encrypted.chunks(HASH) {
             key.extend(part.iter().zip(&mask).map(|(byte, mask)| byte ^ mask));
             mask = hash(&mask);
         }
-        (hash(&key)[..] == *protected).then_some(key)
+        (hash(&key)[..] == check[..]).then_some(key)
     }
 }
 
 fn take<'a>(from: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, rest) = from.split_at_checked(length)?;
-    *from = rest;
-    Some(taken)
+    from.split_off(..length)
 }
 
 fn number(from: &mut &[u8]) -> Option<u32> {
@@ -115,18 +111,4 @@ fn certificate(from: &mut &[u8], version: u32) -> Option<CertificateDer<'static>
         let _kind = text(from)?;
     }
     data(from).map(|bytes| bytes.to_vec().into())
-}
-
-/// Returns the contents of a DER element, if it has this tag.
-fn element<'a>(from: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let head = take(from, 2)?;
-    let length = match head[1] {
-        short @ 0..0x80 => short.into(),
-        long => {
-            let bytes = take(from, usize::from(long & 0x7f)).filter(|bytes| bytes.len() <= 4)?;
-            bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte))
-        }
-    };
-    let contents = take(from, length)?;
-    (head[0] == tag).then_some(contents)
 }

@@ -66,22 +66,12 @@ impl Entry {
 
     /// Returns the entry with a new state that must be persisted.
     pub(super) fn changed(&self, state: State) -> Self {
-        Self {
-            state,
-            delivery_count: self.delivery_count,
-            write_status: WriteStatus::Changed,
-            is_blocked: self.is_blocked,
-        }
+        Self { state, write_status: WriteStatus::Changed, ..*self }
     }
 
     /// Returns the entry with a new state that does not need to be persisted, such as a renewed lock.
     pub(super) fn with_state(&self, state: State) -> Self {
-        Self {
-            state,
-            delivery_count: self.delivery_count,
-            write_status: self.write_status,
-            is_blocked: self.is_blocked,
-        }
+        Self { state, ..*self }
     }
 
     pub(super) fn with_blocked(&self, is_blocked: bool) -> Self {

@@ -14,7 +14,10 @@ use std::{
 
 use ottla_types::Offset;
 
-use crate::{error::StorageError, names};
+use crate::{
+    error::{StorageError, unless_gone},
+    names,
+};
 
 /// Maximum number of bytes that are freed at once. This is also the size of the largest folio in the page
 /// cache, which [`shorten`] relies on.
@@ -88,17 +91,11 @@ pub(crate) fn deleted_path(path: &Path) -> PathBuf {
 }
 
 pub(crate) fn remove_if_there(path: &Path) -> Result<(), StorageError> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("remove", path)(e)),
-        _ => Ok(()),
-    }
+    unless_gone(fs::remove_file(path)).map(drop).map_err(StorageError::io("remove", path))
 }
 
 pub(crate) fn mark_deleted_if_exists(path: &Path) -> Result<(), StorageError> {
-    match fs::rename(path, deleted_path(path)) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("rename", path)(e)),
-        _ => Ok(()),
-    }
+    unless_gone(fs::rename(path, deleted_path(path))).map(drop).map_err(StorageError::io("rename", path))
 }
 
 #[cfg(test)]

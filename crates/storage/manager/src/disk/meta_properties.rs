@@ -1,10 +1,9 @@
 //! Reads and writes `meta.properties`, which identifies a log directory.
 
-use std::{collections::BTreeMap, fmt::Write as _, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_config::properties::{self, BadEscape};
-use ottla_types::NodeId;
+use ottla_types::{NodeId, TopicId, show_id};
 use uuid::Uuid;
 
 use crate::{disk::text, error::StorageError};
@@ -60,31 +59,24 @@ impl MetaProperties {
         let node_id = node_id
             .parse()
             .map_err(|_| corrupt(format!("node.id {node_id:?} is not a number. {RESTORE}")))?;
-        let directory_id = match values.get("directory.id") {
-            None => None,
-            Some(id) => {
-                let bad = || {
-                    corrupt(format!(
-                        "directory.id {id:?} is not an id. Remove the line, and the next startup creates a \
-                         new id. A controller of a dynamic quorum must then rejoin the quorum with that id"
-                    ))
-                };
-                Some(parse_id(id).ok_or_else(bad)?)
-            }
+        let parse_id = |id: &String| {
+            id.parse::<TopicId>().map(|parsed| parsed.0).map_err(|_| {
+                corrupt(format!(
+                    "directory.id {id:?} is not an id. Remove the line, and the next startup creates a new \
+                     id. A controller of a dynamic quorum must then rejoin the quorum with that id"
+                ))
+            })
         };
+        let directory_id = values.get("directory.id").map(parse_id).transpose()?;
         Ok(Some(Self { cluster_id: value("cluster.id")?, node_id, directory_id }))
     }
 
     /// Writes and syncs the file. Replaces an existing one.
     pub fn write(&self, dir: &Path) -> Result<(), StorageError> {
-        let mut text = String::from("#\n");
-        writeln!(text, "cluster.id={}", properties::escape(&self.cluster_id))
-            .expect("writing to a string cannot fail");
-        if let Some(id) = self.directory_id {
-            writeln!(text, "directory.id={}", URL_SAFE_NO_PAD.encode(id.as_bytes()))
-                .expect("writing to a string cannot fail");
-        }
-        writeln!(text, "node.id={}\nversion=1", self.node_id).expect("writing to a string cannot fail");
+        let cluster_id = properties::escape(&self.cluster_id);
+        let directory =
+            self.directory_id.map_or(String::new(), |id| format!("directory.id={}\n", show_id(id)));
+        let text = format!("#\ncluster.id={cluster_id}\n{directory}node.id={}\nversion=1\n", self.node_id);
         text::replace_synced(&dir.join(FILE), text.as_bytes())
     }
 
@@ -102,11 +94,6 @@ impl MetaProperties {
         }
         self.write(dir)
     }
-}
-
-fn parse_id(text: &str) -> Option<Uuid> {
-    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-    Some(Uuid::from_bytes(bytes.try_into().ok()?))
 }
 
 /// Parses the file. Trailing blanks are ignored except in `cluster.id`, which can be any text.

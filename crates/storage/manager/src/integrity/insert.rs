@@ -18,7 +18,7 @@ use ottla_records::StampedBatch;
 use crate::{
     disk::text::sync_path,
     error::StorageError,
-    log::{Log, epochs, state::Segment},
+    log::{Log, state::Segment},
     segment::{file_cache::SealedIndex, index::Index},
 };
 
@@ -41,7 +41,7 @@ impl Log {
         self.insert_segment(batches)?;
         let mut state = self.reader.state.write();
         state.log_start = base;
-        epochs::truncate_from_start(&mut state.epochs, start);
+        state.epochs.advance_start(start);
         state.epochs_changed = true;
         Ok(())
     }

@@ -27,7 +27,6 @@ use crate::{
     log::{
         Log,
         checkpoint::{self, CheckpointOptions},
-        epochs,
         reader::LogReader,
         state::CorruptRange,
     },
@@ -187,6 +186,10 @@ impl Log {
         let first = self.reader.state.read().segment_of(from);
         let segments =
             if from < self.log_end() { self.reader.segments().split_off(first) } else { Vec::new() };
+        // A rewrite that is bound to fail would fill the disk for the other logs at each attempt.
+        if let Some(largest @ 1..) = segments.iter().map(|segment| segment.size).max() {
+            crate::check_free_space(&self.reader.shared.path, largest)?;
+        }
         // Newest first, so that the epochs in the log still ascend if a crash interrupts the loop.
         for segment in segments.iter().rev().filter(|segment| segment.size > 0) {
             self.rewrite_segment(segment.base_offset, |reader, Range { start, end }, replacement| {
@@ -196,8 +199,8 @@ impl Log {
         }
         let _one_at_a_time = self.reader.shared.checkpointing.lock();
         let mut state = self.reader.state.write();
-        epochs::truncate_from_end(&mut state.epochs, from);
-        epochs::assign(&mut state.epochs, epoch, from);
+        state.epochs.truncate_to(from);
+        state.epochs.overwrite(epoch, from);
         state.epochs_changed = true;
         drop(state);
         let options = CheckpointOptions { include_log_start: false, sync: true };

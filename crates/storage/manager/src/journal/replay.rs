@@ -17,7 +17,7 @@ use ottla_storage_core::journal::{
 use super::file::JournalFile;
 use crate::{
     disk::{parallel::in_parallel, sync_failure::SyncFailureFlag, text},
-    error::{Operation, StorageError},
+    error::{Operation, StorageError, unless_gone},
     names,
     store::{Family, Store},
 };
@@ -36,7 +36,7 @@ pub enum JournalContent {
 /// Returns what the journal of the log directory `dir` contains, without locking or changing anything.
 ///
 /// # Errors
-/// [`StorageError::OtherJournalFormat`], or another [`StorageError`] if the disk fails.
+/// [`StorageError::OtherVersion`], or another [`StorageError`] if the disk fails.
 pub fn inspect_journal(dir: &Path) -> Result<JournalContent, StorageError> {
     StoredJournal::read(dir).map(|journal| journal.content())
 }
@@ -73,10 +73,8 @@ impl StoredJournal {
     /// Reads the journal of the log directory `dir`, without changing anything.
     pub(crate) fn read(dir: &Path) -> Result<Self, StorageError> {
         let path = dir.join(names::JOURNAL);
-        let file = match File::open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
-            opened => opened.map_err(StorageError::io(Operation::Open, &path))?,
-        };
+        let opened = unless_gone(File::open(&path)).map_err(StorageError::io(Operation::Open, &path))?;
+        let Some(file) = opened else { return Ok(Self::Missing) };
         let size = file.metadata().map_err(StorageError::io("read the size of", &path))?.len();
         // A read error may be transient, so it is not treated as corruption, which would give up the records.
         let read = |position: u64, limit: usize| {
@@ -88,7 +86,7 @@ impl StoredJournal {
             Ok(header) => JournalScan::new(header),
             Err(HeaderError::Corrupt) => return Ok(Self::CorruptHeader),
             Err(HeaderError::OtherFormat(found)) => {
-                return Err(StorageError::OtherJournalFormat { path, found, known: FORMAT });
+                return Err(StorageError::other_format(&path, found, FORMAT));
             }
         };
         for position in (0..).map(chunk_position).take_while(|position| *position < size) {

@@ -17,30 +17,15 @@ use crate::{
     segment::{file_cache::SealedIndex, index, write::write_batches},
 };
 
-/// Result of an append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AppendInfo {
-    /// Base offset of the first batch.
-    pub base_offset: Offset,
-    /// Offset of the last record.
-    pub last_offset: Offset,
-    /// Position of the first batch in its segment file.
-    pub position: u64,
-    /// Bytes written.
-    pub bytes: usize,
-    /// True if the append began a new segment.
-    pub rolled: bool,
-}
-
 impl Log {
     /// Writes batches at the log end, with one vectored write per segment. When the call returns, the kernel
     /// has the batches, and readers see them. Offsets must ascend from the log end on. Gaps are allowed,
-    /// because followers of compacted logs need them. `batches` must not be empty.
+    /// because followers of compacted logs need them.
     ///
     /// # Errors
     /// [`StorageError`] if the offsets do not ascend, or if the disk is full or fails. If the write to the
     /// first segment fails, the log contains none of `batches`.
-    pub fn append(&mut self, batches: &[StampedBatch]) -> Result<AppendInfo, StorageError> {
+    pub fn append(&mut self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         self.append_all(batches, None)
     }
 
@@ -49,55 +34,26 @@ impl Log {
     ///
     /// # Errors
     /// Same as [`Log::append`].
-    pub fn append_pinned(
-        &mut self,
-        batches: &[StampedBatch],
-        pin: &BufferPin,
-    ) -> Result<AppendInfo, StorageError> {
+    pub fn append_pinned(&mut self, batches: &[StampedBatch], pin: &BufferPin) -> Result<(), StorageError> {
         self.append_all(batches, Some(pin))
     }
 
-    fn append_all(
-        &mut self,
-        batches: &[StampedBatch],
-        pin: Option<&BufferPin>,
-    ) -> Result<AppendInfo, StorageError> {
-        assert!(!batches.is_empty(), "an append needs a batch");
+    fn append_all(&mut self, batches: &[StampedBatch], pin: Option<&BufferPin>) -> Result<(), StorageError> {
+        self.check_writable()?;
         self.check_order(batches)?;
-        // Each iteration writes the batches that fit into one segment, and adds them to the result.
+        // Each iteration writes the batches that fit into one segment.
         let mut remaining = batches;
-        let mut appended: Option<AppendInfo> = None;
-        while !remaining.is_empty() {
-            let rolled = self.roll_if_due(&remaining[0])?;
+        while let Some(first) = remaining.first() {
+            self.roll_if_due(first)?;
             let (group, later) = remaining.split_at(self.count_fitting_batches(remaining));
-            let (position, bytes) = self.append_group(group, pin)?;
-            let last_offset = group.last().map_or(NO_TIMESTAMP, |batch| batch.header.last_offset());
-            appended = Some(match appended {
-                None => AppendInfo {
-                    base_offset: group[0].header.base_offset,
-                    last_offset,
-                    position,
-                    bytes,
-                    rolled,
-                },
-                Some(earlier) => AppendInfo {
-                    last_offset,
-                    bytes: earlier.bytes + bytes,
-                    rolled: earlier.rolled | rolled,
-                    ..earlier
-                },
-            });
+            self.append_group(group, pin)?;
             remaining = later;
         }
-        Ok(appended.expect("there was a batch"))
+        Ok(())
     }
 
     fn check_order(&self, batches: &[StampedBatch]) -> Result<(), StorageError> {
-        let state = self.reader.state.read();
-        if state.write_failed {
-            return Err(StorageError::EarlierWriteFailed { path: self.reader.path() });
-        }
-        let mut log_end = state.log_end;
+        let mut log_end = self.log_end();
         for batch in batches {
             let given = batch.header.base_offset;
             if given < log_end || batch.header.last_offset_delta < 0 {
@@ -125,10 +81,9 @@ impl Log {
     }
 
     /// Begins a new segment if the active one is full, too old, or cannot hold `batch`.
-    fn roll_if_due(&mut self, batch: &StampedBatch) -> Result<bool, StorageError> {
+    fn roll_if_due(&mut self, batch: &StampedBatch) -> Result<(), StorageError> {
         if self.reader.state.read().active().size == 0 {
-            self.move_empty_segment(batch)?;
-            return Ok(false);
+            return self.move_empty_segment(batch);
         }
         let config = &self.config;
         let state = self.reader.state.read();
@@ -153,7 +108,7 @@ impl Log {
         if due {
             self.seal_active(base)?;
         }
-        Ok(due)
+        Ok(())
     }
 
     /// Gives the empty active segment another base offset if it cannot hold `batch`.
@@ -214,13 +169,12 @@ impl Log {
         Ok(())
     }
 
-    /// Writes batches that all fit into the active segment, and makes them visible to readers. Returns their
-    /// position in the file and their size in bytes.
+    /// Writes batches that all fit into the active segment, and makes them visible to readers.
     fn append_group(
         &mut self,
         batches: &[StampedBatch],
         pin: Option<&BufferPin>,
-    ) -> Result<(u64, usize), StorageError> {
+    ) -> Result<(), StorageError> {
         let shared = &self.reader.shared;
         let bytes: usize = batches.iter().map(StampedBatch::size_in_bytes).sum();
         let (handle, position) = {
@@ -252,20 +206,18 @@ impl Log {
             self.reader.correct_file_time(handle.base);
         }
         self.publish(batches, bytes, pin);
-        Ok((position, bytes))
+        Ok(())
     }
 
     /// Prepares the file of a new segment. Empties the file if a crash left one with the same name.
     fn begin_file(&self, file: &std::fs::File) -> Result<(), StorageError> {
-        let path = || self.reader.path();
-        file.set_len(0).map_err(|e| StorageError::io("empty a segment of", path())(e))?;
+        let path = self.reader.path();
+        file.set_len(0).map_err(StorageError::io("empty a segment of", &path))?;
         if self.config.preallocate {
             match ottla_os::reserve_space(file, u64::from(self.config.segment_bytes)) {
                 // The reservation is optional: appends still work while there is space.
                 Err(Errno::NOSPC) => {}
-                reserved => {
-                    reserved.map_err(|e| StorageError::os("reserve space for a segment of", path())(e))?
-                }
+                reserved => reserved.map_err(StorageError::os("reserve space for a segment of", &path))?,
             }
         }
         self.reader.state.write().dir_unsynced = true;

@@ -42,7 +42,7 @@ use crate::{
     },
     store::{
         Changes, Family, Store,
-        codec::{Reader, put_count},
+        codec::{Reader, put_count, put_epochs},
     },
 };
 
@@ -114,7 +114,7 @@ impl Checkpoint {
             index_interval: state.index.interval(),
             index_end: state.index.end(),
             aborted_end: state.aborted_end,
-            epochs: state.epochs.clone(),
+            epochs: state.epochs.entries().to_vec(),
             segments: segments.collect(),
         }
     }
@@ -147,11 +147,7 @@ impl Checkpoint {
         }
         put_count(&mut out, self.index_entries);
         out.extend_from_slice(&self.index_interval.to_le_bytes());
-        put_count(&mut out, self.epochs.len());
-        for (epoch, start) in &self.epochs {
-            out.extend_from_slice(&epoch.to_le_bytes());
-            out.extend_from_slice(&start.to_le_bytes());
-        }
+        put_epochs(&mut out, &self.epochs);
         put_count(&mut out, self.segments.len());
         for s in &self.segments {
             out.extend_from_slice(&s.base.to_le_bytes());
@@ -182,8 +178,7 @@ impl Checkpoint {
         let synced_snapshot = known(reader.i64()?);
         let index_entries = usize::try_from(reader.u32()?).ok()?;
         let index_interval = reader.u32()?;
-        let epochs =
-            (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?))).collect::<Option<_>>()?;
+        let epochs = reader.epochs()?;
         let segment = |reader: &mut Reader<'_>| {
             Some(SegmentRecord {
                 base: reader.i64()?,
@@ -404,7 +399,7 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
         (state.epochs.clone(), state.remote_start.is_some())
     };
     let path = reader.path().join(names::EPOCHS);
-    let text = text::epochs_text(&epochs);
+    let text = text::epochs_text(epochs.entries());
     let replaced =
         reader.shared.files.with_descriptor_retry(|| text::replace(&path, text.as_bytes(), has_remote));
     // The next checkpoint tries again.

@@ -37,7 +37,7 @@ use crate::{
     },
     error::StorageError,
     journal::Journal,
-    names,
+    names::{self, RetiredDirKind},
     segment::{file_cache::FileCache, index::Index, write_behind::WriteBehind},
     store::{Changes, Family, Store, clean_shutdown::LastShutdown},
 };
@@ -173,6 +173,11 @@ impl<L> DirState<L> {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
         let counter = u128::from(self.name_counter.fetch_add(1, Ordering::Relaxed));
         topic_id.0.as_u128() ^ (wall << 32) ^ counter
+    }
+
+    /// Returns an unused path for a directory that is no longer a log.
+    pub(crate) fn retired_path(&self, name: &TopicPartition, topic: TopicId, why: RetiredDirKind) -> PathBuf {
+        self.path.join(names::retired_dir(name, self.unique_dir_suffix(topic), why))
     }
 
     /// True if the partition has a log, open or closed.

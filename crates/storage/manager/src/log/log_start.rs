@@ -17,17 +17,17 @@
 use std::{fs, io, path::Path};
 
 use bytes::Bytes;
-use ottla_storage_core::ProducerTable;
-use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
+use ottla_storage_core::{LeaderEpochs, ProducerTable};
+use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::{
     disk::text,
     error::{Operation, StorageError},
-    log::{epochs, reader::LogReader, state::LogState},
+    log::{reader::LogReader, state::LogState},
     names,
     store::{
         Changes, Family, Store,
-        codec::{Reader, put_count},
+        codec::{Reader, put_epochs},
     },
 };
 
@@ -49,7 +49,7 @@ pub(crate) struct LogStart {
 pub(crate) struct RemoteStart {
     start: Offset,
     /// The leader epochs of the remote records, which cannot be read from local batches.
-    epochs: Vec<(LeaderEpoch, Offset)>,
+    epochs: LeaderEpochs,
 }
 
 impl RemoteStart {
@@ -58,10 +58,10 @@ impl RemoteStart {
     }
 
     /// Returns the remote prefix from `start` to `end`, or `None` if that range is empty.
-    pub(crate) fn between(start: Offset, end: Offset, all: &[(LeaderEpoch, Offset)]) -> Option<Self> {
-        let mut epochs = all.to_vec();
-        epochs::truncate_from_start(&mut epochs, start);
-        epochs::truncate_from_end(&mut epochs, end);
+    pub(crate) fn between(start: Offset, end: Offset, all: &LeaderEpochs) -> Option<Self> {
+        let mut epochs = all.clone();
+        epochs.advance_start(start);
+        epochs.truncate_to(end);
         (start < end).then_some(Self { start, epochs })
     }
 
@@ -74,7 +74,7 @@ impl RemoteStart {
         state: &LogState,
     ) -> Option<Self> {
         let first_epoch =
-            state.epochs.first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
+            state.epochs.entries().first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
         if &*partition.topic == METADATA_TOPIC {
             return None;
         }
@@ -110,9 +110,7 @@ impl LogStart {
         let mut remote = None;
         if let [HAS_REMOTE, rest @ ..] = reader.0 {
             reader = Reader(rest);
-            let start = reader.i64()?;
-            let epochs = (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?)));
-            remote = Some(RemoteStart { start, epochs: epochs.collect::<Option<_>>()? });
+            remote = Some(RemoteStart { start: reader.i64()?, epochs: LeaderEpochs::new(reader.epochs()?) });
         }
         Some(Self { offset, remote, producers: Bytes::copy_from_slice(reader.0) })
     }
@@ -125,11 +123,7 @@ impl LogStart {
         if let Some(RemoteStart { start, epochs }) = &self.remote {
             value.push(HAS_REMOTE);
             value.extend_from_slice(&start.to_le_bytes());
-            put_count(&mut value, epochs.len());
-            for (epoch, start) in epochs {
-                value.extend_from_slice(&epoch.to_le_bytes());
-                value.extend_from_slice(&start.to_le_bytes());
-            }
+            put_epochs(&mut value, epochs.entries());
         }
         if reader.shared.has_room_for_producers(self.producers.len()) {
             value.extend_from_slice(&self.producers);
@@ -179,14 +173,10 @@ impl LogStart {
         if let Some(remote) = &self.remote {
             // Begin with the epochs of the remote records, and add the local epochs that are newer than all
             // of them.
-            state.epochs.clone_from(&remote.epochs);
-            for &(epoch, start) in
-                before.iter().filter(|(epoch, _)| remote.epochs.iter().all(|(old, _)| old < epoch))
-            {
-                epochs::assign(&mut state.epochs, epoch, start.max(self.offset));
-            }
+            let local = before.entries().iter().map(|&(epoch, start)| (epoch, start.max(self.offset)));
+            state.epochs = LeaderEpochs::new(remote.epochs.entries().iter().copied().chain(local));
         }
-        epochs::truncate_from_start(&mut state.epochs, state.remote_start.unwrap_or(state.log_start));
+        state.epochs.advance_start(state.remote_start.unwrap_or(state.log_start));
         state.epochs_changed |= state.epochs != before;
     }
 }

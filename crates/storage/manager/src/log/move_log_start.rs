@@ -79,7 +79,8 @@ impl Log {
         if offset <= local_start {
             return Ok(());
         }
-        let remote = RemoteStart::between(self.remote_start().unwrap_or(local_start), offset, &self.epochs());
+        let start = self.remote_start().unwrap_or(local_start);
+        let remote = RemoteStart::between(start, offset, &self.reader.state.read().epochs);
         self.set_start(&LogStart { offset, remote, producers })
     }
 
@@ -165,6 +166,6 @@ impl Log {
 /// Returns the start entry of a local log that follows this remote prefix.
 fn start_after(prefix: &RemotePrefix) -> LogStart {
     let producers = if prefix.producers.is_blank() { Bytes::new() } else { prefix.producers.snapshot() };
-    let remote = RemoteStart::between(prefix.log_start, prefix.local_start, prefix.epochs.entries());
+    let remote = RemoteStart::between(prefix.log_start, prefix.local_start, &prefix.epochs);
     LogStart { offset: prefix.local_start, remote, producers }
 }

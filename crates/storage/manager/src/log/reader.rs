@@ -199,7 +199,7 @@ impl LogReader {
     /// Returns the leader epochs and their start offsets, both in ascending order.
     #[must_use]
     pub fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
-        self.state.read().epochs.clone()
+        self.state.read().epochs.entries().to_vec()
     }
 
     /// Returns the partition's directory.

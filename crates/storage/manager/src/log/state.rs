@@ -15,11 +15,10 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 use bytes::Bytes;
 use ottla_records::BatchHeader;
 use ottla_storage_core::{EpochEnd, LeaderEpochs, journal::LogKey};
-use ottla_types::{LeaderEpoch, Offset};
+use ottla_types::Offset;
 
 use crate::{
     cache::tail::TailBatch,
-    log::epochs,
     segment::{
         file_cache::SegmentHandle,
         index::{self, Index},
@@ -213,7 +212,7 @@ pub(crate) struct LogState {
     pub(crate) index: Index,
     /// Cached batches at the end of the log, without gaps.
     pub(crate) tail: VecDeque<TailBatch>,
-    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    pub(crate) epochs: LeaderEpochs,
     /// True if `leader-epoch-checkpoint` is out of date.
     pub(crate) epochs_changed: bool,
     /// All batches before this offset are synced.
@@ -268,7 +267,7 @@ impl LogState {
             segments: vec![Segment::new(offset, created)],
             index: Index::default(),
             tail: VecDeque::new(),
-            epochs: Vec::new(),
+            epochs: LeaderEpochs::default(),
             epochs_changed: false,
             recovery_point: offset,
             unsynced_bytes: 0,
@@ -296,7 +295,7 @@ impl LogState {
 
     /// Returns the epoch of the last batch in the log's files, and the offset after it.
     pub(crate) fn end_of_files(&self) -> EpochEnd {
-        let epoch = LeaderEpochs::new(self.epochs.iter().copied()).epoch_of(self.log_end - 1).unwrap_or(-1);
+        let epoch = self.epochs.epoch_of(self.log_end - 1).unwrap_or(-1);
         self.closed.as_ref().map_or(EpochEnd { epoch, end_offset: self.log_end }, |closed| closed.end)
     }
 
@@ -323,12 +322,7 @@ impl LogState {
         if header.has_producer_id() {
             self.snapshots.covers_log_end = false;
         }
-        let newest = self.epochs.last().map_or(-1, |&(epoch, _)| epoch);
-        if header.partition_leader_epoch > newest
-            && epochs::assign(&mut self.epochs, header.partition_leader_epoch, header.base_offset)
-        {
-            self.epochs_changed = true;
-        }
+        self.epochs_changed |= self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         true
     }
 }

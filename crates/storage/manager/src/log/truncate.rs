@@ -19,7 +19,6 @@ use crate::{
     log::{
         Log,
         checkpoint::{self, CheckpointOptions},
-        epochs,
         log_start::LogStart,
         reader::{LogReader, verify::SKIP_NONE},
         state::{LogState, NO_TIMESTAMP, Segment},
@@ -248,7 +247,7 @@ impl Log {
         change().inspect_err(|_| self.reader.state.write().write_failed = true)
     }
 
-    fn check_writable(&self) -> Result<(), StorageError> {
+    pub(super) fn check_writable(&self) -> Result<(), StorageError> {
         if self.reader.state.read().write_failed {
             Err(StorageError::EarlierWriteFailed { path: self.reader.path() })
         } else {
@@ -273,7 +272,8 @@ impl Log {
     /// these offsets.
     fn forget_epochs_from(&self, offset: Offset) {
         let mut state = self.reader.state.write();
-        if epochs::truncate_from_end(&mut state.epochs, offset) {
+        if state.epochs.latest().is_some_and(|(_, start)| start >= offset) {
+            state.epochs.truncate_to(offset);
             state.epochs_changed = true;
             drop(state);
             self.reader.mark_dirty();
@@ -313,7 +313,7 @@ fn state_after_truncation(old_state: &mut LogState, point: TruncationPoint, offs
     }
     let mut epochs = old_state.epochs.clone();
     let mut snapshots = old_state.snapshots.clone();
-    let epochs_changed = epochs::truncate_from_end(&mut epochs, offset);
+    epochs.truncate_to(offset);
     snapshots.truncate(offset);
     LogState {
         log_start: old_state.log_start.min(offset),
@@ -323,8 +323,8 @@ fn state_after_truncation(old_state: &mut LogState, point: TruncationPoint, offs
         segments,
         index: point.index,
         tail,
+        epochs_changed: old_state.epochs_changed || epochs != old_state.epochs,
         epochs,
-        epochs_changed: epochs_changed || old_state.epochs_changed,
         recovery_point: old_state.recovery_point.min(offset),
         unsynced_bytes: old_state.unsynced_bytes,
         journal: None,

@@ -18,15 +18,6 @@ const COMMIT_BYTES: usize = 1 << 20;
 /// Writes one of Kafka's checkpoint files.
 type WriteFile<'a> = dyn Fn() -> Result<(), StorageError> + Sync + 'a;
 
-/// Amount of data that a checkpoint wrote.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CheckpointReport {
-    /// Number of changed logs.
-    pub logs: usize,
-    /// Bytes written to the store.
-    pub bytes: usize,
-}
-
 impl LogDir {
     /// Returns the logs that changed since the last checkpoint. Their owners may set producer snapshots
     /// before they call [`LogDir::checkpoint`].
@@ -38,16 +29,16 @@ impl LogDir {
     /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries
     /// and producer snapshots. Unchanged logs cost nothing. After a crash, recovery verifies only the batches
     /// after these recovery points. While the disk is full, logs with large producer snapshots keep their old
-    /// checkpoints.
+    /// checkpoints. Returns the number of changed logs.
     ///
     /// # Errors
     /// [`StorageError`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next
     /// checkpoint then writes the missing changes.
-    pub fn checkpoint(&self) -> Result<CheckpointReport, StorageError> {
+    pub fn checkpoint(&self) -> Result<usize, StorageError> {
         let _one_at_a_time = self.shared.checkpointing.lock();
         let dirty: Vec<Arc<LogReader>> =
             std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
-        let mut report = CheckpointReport::default();
+        let mut logs = 0;
         let mut remaining = &dirty[..];
         let mut result = Ok(());
         // Each iteration commits one RocksDB write batch of about `COMMIT_BYTES`.
@@ -69,8 +60,7 @@ impl LogDir {
                     break;
                 }
             }
-            report.logs += staged.len();
-            report.bytes += changes.size_in_bytes();
+            logs += staged.len();
             // The checkpoint must be durable before `leader-epoch-checkpoint` is written, because recovery
             // expects a checkpoint whenever it finds that file.
             let has_new_epochs = staged.iter().any(|(reader, _)| reader.state.read().epochs_changed);
@@ -91,7 +81,7 @@ impl LogDir {
             // written now.
             result = result.and(self.write_epochs(with_new_epochs));
         }
-        result.map(|()| report)
+        result.map(|()| logs)
     }
 
     /// Writes `leader-epoch-checkpoint` for each log. The file is only synced for logs with remote records,

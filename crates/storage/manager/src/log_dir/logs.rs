@@ -177,13 +177,8 @@ impl LogDir {
         let _ = reader.sync_up_to(reader.log_end());
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
-        let name = names::retired_dir(
-            reader.partition(),
-            self.shared.unique_dir_suffix(reader.topic_id()),
-            RetiredDirKind::Delete,
-        );
         let from = reader.path();
-        let to = self.shared.path.join(name);
+        let to = self.shared.retired_path(reader.partition(), reader.topic_id(), RetiredDirKind::Delete);
         reader.set_removed(true);
         let renamed = fs::rename(&from, &to).map_err(StorageError::io("rename", &from));
         if let Err(error) = renamed.and_then(|()| text::sync_path(&self.shared.path)) {
@@ -234,15 +229,10 @@ impl LogDir {
     /// Renames a log's directory. Returns the new path, and the files that readers have not finished with.
     fn retire_log(&self, log: &Log, why: RetiredDirKind) -> Result<(PathBuf, OpenFiles), StorageError> {
         let reader = log.reader();
-        let partition = reader.partition();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
         reader.forget_journal();
-        let to = self.shared.path.join(names::retired_dir(
-            partition,
-            self.shared.unique_dir_suffix(reader.topic_id()),
-            why,
-        ));
+        let to = self.shared.retired_path(reader.partition(), reader.topic_id(), why);
         let from = reader.path();
         // Mark the log before the rename, because other threads may open its files by name.
         reader.set_removed(true);

@@ -84,28 +84,14 @@ impl LogDir {
     /// # Errors
     /// [`StorageError`] if the disk fails.
     pub fn delete_old_log(&self, old: &OldLog) -> Result<(), StorageError> {
-        // If the deletion is interrupted, the `-delete` suffix makes the next startup finish it.
-        let name = TopicPartition::new("refilled", old.id.partition);
-        let to = self.path().join(names::retired_dir(
-            &name,
-            self.shared.unique_dir_suffix(old.id.topic),
-            RetiredDirKind::Delete,
-        ));
-        fs::rename(&old.path, &to).map_err(StorageError::io("rename", &old.path))?;
-        self.shared.deleter.delete(to, Vec::new());
-        Ok(())
+        self.delete_dir(&old.path, &TopicPartition::new("refilled", old.id.partition), old.id.topic)
     }
 }
 
 impl Log {
     /// Creates an empty `-stray` directory beside this log.
     pub(crate) fn create_stray(&self) -> Result<PathBuf, StorageError> {
-        let shared = &self.reader.shared;
-        let path = shared.path.join(names::retired_dir(
-            self.partition(),
-            shared.unique_dir_suffix(self.topic_id()),
-            RetiredDirKind::Stray,
-        ));
+        let path = self.reader.shared.retired_path(self.partition(), self.topic_id(), RetiredDirKind::Stray);
         fs::create_dir(&path).map_err(StorageError::io("create", &path))?;
         Ok(path)
     }
@@ -174,10 +160,8 @@ impl Log {
 /// Creates a hard link to a file, or a copy if the file system does not support hard links.
 fn keep(from: &Path, to: &Path) -> Result<(), StorageError> {
     if fs::hard_link(from, to).is_err() {
-        check_free_space(
-            from,
-            fs::metadata(from).map_err(StorageError::io("read the size of", from))?.len(),
-        )?;
+        let size = fs::metadata(from).map_err(StorageError::io("read the size of", from))?.len();
+        check_free_space(from, size)?;
         fs::copy(from, to).map_err(StorageError::io("create", to))?;
     }
     text::sync_path(to)

@@ -28,7 +28,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_core::recovery::{ExpectedLog, GapPolicy, LogLoss, RecoveryPlan};
+use ottla_storage_core::{
+    LeaderEpochs,
+    recovery::{ExpectedLog, GapPolicy, LogLoss, RecoveryPlan},
+};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
@@ -38,14 +41,13 @@ use crate::{
     journal::replay::{read_key, was_not_replayed},
     log::{
         checkpoint::Checkpoint,
-        epochs,
         log_start::{LogStart, RemoteStart, read_kafka_snapshot},
         reader::SharedDir,
         state::{LogState, ProducerSnapshots},
     },
     names,
     recovery::{
-        cleanup::Cleanup, loader::LoadReport, producers::ProducerScanResult, rebuild::Rebuild,
+        cleanup::Cleanup, epochs, loader::LoadReport, producers::ProducerScanResult, rebuild::Rebuild,
         restored_segments,
     },
     segment::partition_files::{self, Listing},
@@ -464,7 +466,6 @@ fn restore_epochs(
     last_batch_of_epoch: &[(LeaderEpoch, Offset)],
     state: &mut LogState,
 ) -> Result<(), StorageError> {
-    let scanned_epochs = std::mem::take(&mut state.epochs);
     let is_not_shortened = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
     let clean = shared.last_shutdown == LastShutdown::Clean && is_not_shortened;
     let known = match checkpoint {
@@ -474,22 +475,19 @@ fn restore_epochs(
             text.and_then(|text| text::parse_epochs(&text)).unwrap_or_default()
         }
     };
-    state.epochs = known.clone();
+    let mut kept = known.clone();
     if let Some(checkpoint) = checkpoint.filter(|known| known.recovery_point < known.log_end) {
         // Later epochs come from the verified batches, which may differ from the checkpoint.
-        epochs::truncate_from_end(&mut state.epochs, checkpoint.recovery_point);
+        kept.retain(|(_, start)| *start < checkpoint.recovery_point);
     }
-    epochs::remove_contradicted(&mut state.epochs, last_batch_of_epoch);
-    for (epoch, start) in scanned_epochs {
-        if state.epochs.last().is_none_or(|&(last, _)| epoch > last) {
-            epochs::assign(&mut state.epochs, epoch, start);
-        }
-    }
+    epochs::remove_contradicted(&mut kept, last_batch_of_epoch);
+    // Add the later epochs that the scan has found.
+    state.epochs = LeaderEpochs::new(kept.iter().chain(state.epochs.entries()).copied());
     // A crash or a shortened log can leave epochs that begin at or after the log end.
     if !clean {
-        epochs::truncate_from_end(&mut state.epochs, state.log_end);
+        state.epochs.truncate_to(state.log_end);
     }
     // After a kill, `leader-epoch-checkpoint` may be older than the checkpoint in the store.
-    state.epochs_changed = state.epochs != known || !clean && !known.is_empty();
+    state.epochs_changed = state.epochs.entries() != known || !clean && !known.is_empty();
     Ok(())
 }

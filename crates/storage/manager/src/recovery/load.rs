@@ -117,13 +117,9 @@ fn load_directory(
             }
         } else if error.is_corruption() {
             tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {error}");
-            let stray = names::retired_dir(
-                partition,
-                shared.unique_dir_suffix(TopicId::ZERO),
-                names::RetiredDirKind::Stray,
-            );
+            let stray = shared.retired_path(partition, TopicId::ZERO, names::RetiredDirKind::Stray);
             let from = location.path(shared);
-            fs::rename(&from, shared.path.join(stray)).map_err(StorageError::io("rename", &from))?;
+            fs::rename(&from, stray).map_err(StorageError::io("rename", &from))?;
         } else {
             return Err(error);
         }

@@ -25,7 +25,10 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage_core::recovery::{self, ExpectedLog, RecoveryPlan, plan_recovery};
+use ottla_storage_core::{
+    LeaderEpochs,
+    recovery::{self, ExpectedLog, RecoveryPlan, plan_recovery},
+};
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 
 use crate::{
@@ -34,13 +37,13 @@ use crate::{
     error::{Operation, StorageError},
     log::{
         checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
-        epochs,
         reader::SharedDir,
         state::{LogState, NO_TIMESTAMP, Segment, StoredIndexPrefix},
     },
     names,
     recovery::{
         cleanup::Cleanup,
+        epochs,
         header_repair::{self, PrecedingBatch},
         loader::LoadReport,
         producers::ProducerScanResult,
@@ -69,7 +72,7 @@ pub(crate) struct Rebuild<'a> {
     /// Part of `index` that is already in the store.
     stored: Option<StoredIndexPrefix>,
     log_end: Offset,
-    epochs: Vec<(i32, Offset)>,
+    epochs: LeaderEpochs,
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_batch_of_epoch: Vec<(i32, Offset)>,
     pub(crate) producer_scan: ProducerScanResult,
@@ -111,7 +114,7 @@ impl<'a> Rebuild<'a> {
             index: Index::default(),
             stored: None,
             log_end: 0,
-            epochs: Vec::new(),
+            epochs: LeaderEpochs::default(),
             last_batch_of_epoch: Vec::new(),
             producer_scan: ProducerScanResult::default(),
             mismatched_segment: None,
@@ -494,9 +497,7 @@ impl<'a> Rebuild<'a> {
             }
             let epoch = header.partition_leader_epoch;
             let base = header.base_offset;
-            if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
-                epochs::assign(&mut self.epochs, epoch, base);
-            }
+            self.epochs.assign(epoch, base);
             epochs::record_last_batch(&mut self.last_batch_of_epoch, epoch, base);
         };
         self.window = window;
@@ -518,7 +519,7 @@ impl<'a> Rebuild<'a> {
             || stored_epochs[..stored_epochs.partition_point(|(_, start)| *start <= self.log_end)].last();
         PrecedingBatch {
             end: self.log_end,
-            epoch: self.epochs.last().or_else(stored_epochs).map(|(epoch, _)| *epoch),
+            epoch: self.epochs.entries().last().or_else(stored_epochs).map(|(epoch, _)| *epoch),
         }
     }
 

@@ -13,7 +13,7 @@ use ottla_types::{Offset, TopicPartition};
 
 pub use crate::disk::text::parse_partition_metadata;
 use crate::{
-    error::{Operation, StorageError},
+    error::{Operation, StorageError, unless_gone},
     names,
     segment::scan::{self, ScanResult, Scanner},
 };
@@ -42,6 +42,13 @@ pub fn list_logs(dir: &Path) -> Result<Vec<TopicPartition>, StorageError> {
         logs.filter_map(|entry| names::parse_partition(entry.file_name().to_str()?)).collect();
     logs.sort();
     Ok(logs)
+}
+
+/// Returns the offset up to which each log in the log directory `dir` was synced, according to Kafka's
+/// checkpoint file. The list is empty if that file is missing or malformed.
+pub fn recovery_points(dir: &Path) -> Vec<(TopicPartition, Offset)> {
+    let text = fs::read_to_string(dir.join(names::RECOVERY_POINTS)).unwrap_or_default();
+    crate::disk::text::parse_offsets(&text).unwrap_or_default()
 }
 
 /// Returns the segments in the directory of a log, oldest first.
@@ -112,12 +119,4 @@ impl SegmentFile {
 fn entries(dir: &Path) -> Result<Vec<DirEntry>, StorageError> {
     let listed = unless_gone(fs::read_dir(dir).and_then(Iterator::collect));
     Ok(listed.map_err(StorageError::io("list", dir))?.unwrap_or_default())
-}
-
-/// Returns `None` for a missing file. A running broker may have deleted it.
-fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }

@@ -7,7 +7,6 @@
 
 use std::{
     fs::{self, File},
-    io,
     os::unix::fs::MetadataExt,
     path::Path,
 };
@@ -16,7 +15,7 @@ use rustix::io::Errno;
 
 use crate::{
     disk::text,
-    error::{Operation, StorageError},
+    error::{Operation, StorageError, unless_gone},
     names,
     store::{Family, Store, codec::Reader},
 };
@@ -98,10 +97,7 @@ pub(crate) struct StartupState {
 pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let marker = marker_identity(&path)?;
-    let broker_epoch = match text::read_optional(&path)? {
-        Some(text) => parse_marker(&text),
-        None => None,
-    };
+    let broker_epoch = text::read_optional(&path)?.and_then(|text| parse_marker(&text));
     let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| ShutdownRecord::from_bytes(&bytes));
     let last_shutdown = match (last, marker) {
         (Some(ShutdownRecord { marker: Some(ours) }), Some(found)) if ours == found => LastShutdown::Clean,
@@ -150,14 +146,8 @@ pub(crate) fn write_marker(dir: &Path, broker_epoch: i64) -> Result<Option<(u64,
 
 /// Returns the marker's inode and its modification time in nanoseconds, or `None` if there is no marker.
 fn marker_identity(path: &Path) -> Result<Option<(u64, i64)>, StorageError> {
-    match fs::metadata(path) {
-        Ok(metadata) => Ok(Some((
-            metadata.ino(),
-            metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec()),
-        ))),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(StorageError::io("read the time of", path)(e)),
-    }
+    let metadata = unless_gone(fs::metadata(path)).map_err(StorageError::io("read the time of", path))?;
+    Ok(metadata.map(|it| (it.ino(), it.mtime().wrapping_mul(1_000_000_000).wrapping_add(it.mtime_nsec()))))
 }
 
 /// Parses the number after `"brokerEpoch":`.

@@ -1,5 +1,7 @@
 //! Fixed-width little-endian numbers for values in the store.
 
+use ottla_types::{LeaderEpoch, Offset};
+
 /// Reads numbers from the front of a byte slice. Every method returns `None` if too few bytes are left.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
@@ -23,10 +25,6 @@ impl<'a> Reader<'a> {
         self.array().map(u32::from_le_bytes)
     }
 
-    pub(crate) fn i32(&mut self) -> Option<i32> {
-        self.array().map(i32::from_le_bytes)
-    }
-
     pub(crate) fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
@@ -41,9 +39,23 @@ impl<'a> Reader<'a> {
         let count = usize::try_from(self.u32()?).ok()?;
         (count.checked_mul(width)? <= self.0.len()).then_some(count)
     }
+
+    /// Reads leader epochs with their start offsets.
+    pub(crate) fn epochs(&mut self) -> Option<Vec<(LeaderEpoch, Offset)>> {
+        (0..self.count(12)?).map(|_| Some((self.u32()?.cast_signed(), self.i64()?))).collect()
+    }
 }
 
 /// Appends a count in the format of [`Reader::count`].
 pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
     out.extend_from_slice(&u32::try_from(count).expect("fewer than four billion items").to_le_bytes());
+}
+
+/// Appends leader epochs in the format of [`Reader::epochs`].
+pub(crate) fn put_epochs(out: &mut Vec<u8>, epochs: &[(LeaderEpoch, Offset)]) {
+    put_count(out, epochs.len());
+    for (epoch, start) in epochs {
+        out.extend_from_slice(&epoch.to_le_bytes());
+        out.extend_from_slice(&start.to_le_bytes());
+    }
 }

@@ -6,12 +6,12 @@
 //! the store, but a voter gets it back from its metadata log or from the other voters (ADR 0009 and 0025).
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
 use crate::{
-    error::StorageError,
+    error::{StorageError, unless_gone},
     names,
     store::{CORRUPTION_MARKER, Store, failure::StoreFailure},
 };
@@ -62,12 +62,8 @@ fn find_corruption(store: &Path) -> Result<Option<String>, StorageError> {
     if is_file(&store.join("CURRENT")) {
         return Ok(None);
     }
-    let entries = match fs::read_dir(store) {
-        Ok(entries) => entries,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(StorageError::io("list", store)(e)),
-    };
-    for entry in entries {
+    let entries = unless_gone(fs::read_dir(store)).map_err(StorageError::io("list", store))?;
+    for entry in entries.into_iter().flatten() {
         let name = entry.map_err(StorageError::io("list", store))?.file_name();
         // A new store gets `CURRENT` before its first table, so a table without `CURRENT` indicates
         // corruption.

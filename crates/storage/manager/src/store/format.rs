@@ -22,15 +22,14 @@ const MAX_LINE_BYTES: u64 = 64;
 /// lock. A store that is missing or corrupt passes.
 ///
 /// # Errors
-/// [`StorageError::OtherFormat`] or [`StorageError::UnknownFamily`].
+/// [`StorageError::OtherVersion`].
 pub fn check_format(dir: &Path) -> Result<(), StorageError> {
     if let Some(found) = read(dir).filter(|found| ![FORMAT, FORMAT_WITH_JOURNAL].contains(found)) {
-        return Err(StorageError::OtherFormat { path: dir.to_path_buf(), found, known: FORMAT });
+        return Err(StorageError::other_format(dir, found, FORMAT));
     }
-    match store::unknown_family(&dir.join(names::STORE)) {
-        Some(family) => Err(StorageError::UnknownFamily { path: dir.to_path_buf(), family }),
-        None => Ok(()),
-    }
+    let Some(family) = store::unknown_family(&dir.join(names::STORE)) else { return Ok(()) };
+    let what = format!("has the column family {family:?}, which this version of Ottla does not know");
+    Err(StorageError::OtherVersion { path: dir.to_path_buf(), what })
 }
 
 /// Keeps versions without a journal from using the directory until [`reset`] is called.
@@ -136,7 +135,8 @@ mod tests {
             fs::write(store.join(store::CORRUPTION_MARKER), b"").expect("writes");
             let before = contents(dir.path());
             let error = open(&dir).expect_err("is refused");
-            assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == other), "{error}");
+            assert!(matches!(error, StorageError::OtherVersion { .. }), "{error}");
+            assert!(error.to_string().contains(&format!("has format {other},")), "{error}");
             assert_eq!(contents(dir.path()), before);
         }
     }
@@ -149,7 +149,10 @@ mod tests {
         drop(rocksdb::DB::open_cf(&options, &store, ["default", "raft", "later"]).expect("opens"));
         let before = contents(dir.path());
         let error = open(&dir).expect_err("is refused");
-        assert!(matches!(&error, StorageError::UnknownFamily { family, .. } if family == "later"), "{error}");
+        assert!(
+            matches!(&error, StorageError::OtherVersion { what, .. } if what.contains("later")),
+            "{error}"
+        );
         assert_eq!(contents(dir.path()), before);
     }
 

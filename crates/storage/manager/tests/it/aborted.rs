@@ -20,12 +20,12 @@ fn forgets_aborted_transactions_with_their_markers() {
     let files = TestDir::new();
     let dir = files.open(DirOptions::default());
     let mut log = dir.create_log(&partition(), topic_id(), Default::default()).expect("creates");
-    (0..10).for_each(|offset| _ = log.append(&[simple(offset, 1)]).expect("appends"));
+    (0..10).for_each(|offset| log.append(&[simple(offset, 1)]).expect("appends"));
     log.store_aborted(&[aborted(1, 0, 2), aborted(2, 1, 5), aborted(3, 6, 8)]).expect("stores");
     assert_eq!((stored(&log, 0..10), stored(&log, 3..6)), (vec![1, 2, 3], vec![2]));
 
     log.truncate_to(4).expect("truncates");
-    (4..10).for_each(|offset| _ = log.append(&[simple(offset, 1)]).expect("appends"));
+    (4..10).for_each(|offset| log.append(&[simple(offset, 1)]).expect("appends"));
     log.store_aborted(&[aborted(1, 0, 2), aborted(4, 4, 9)]).expect("stores");
     assert_eq!(stored(&log, 0..10), [1, 4]);
 

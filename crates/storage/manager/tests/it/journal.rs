@@ -510,7 +510,7 @@ fn changes_nothing_when_the_journal_has_another_format() {
     fs::write(broker.journal(), header).expect("writes");
     let store = contents(&broker.files.path().join(STORE));
     let opened = LogDir::open(broker.files.path(), DirOptions::default(), broker.files.clock.clone());
-    assert!(matches!(opened, Err(StorageError::OtherJournalFormat { found: 2, .. })));
+    assert!(matches!(opened, Err(StorageError::OtherVersion { what, .. }) if what.contains("format 2")));
     assert!(contents(&broker.files.path().join(STORE)) == store);
 }
 
@@ -580,7 +580,7 @@ proptest! {
                 Step::Roll => broker.logs[log].roll().expect("rolls"),
                 Step::Truncate(at) => broker.truncate(log, at.index(broker.expected[log].len() + 1)),
                 Step::CheckpointJournal => broker.checkpoint_journal(),
-                Step::CheckpointLogs => drop(broker.dir().checkpoint().expect("writes")),
+                Step::CheckpointLogs => _ = broker.dir().checkpoint().expect("writes"),
                 Step::Kill => broker.kill(),
                 Step::CutPower => broker.cut_power(),
             }

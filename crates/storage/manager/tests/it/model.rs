@@ -207,9 +207,8 @@ impl Run {
         match step {
             Step::Append(new) => {
                 let batches = self.model.append(new);
-                let appended = self.log().append(&batches).expect("appends");
-                assert_eq!(appended.base_offset, batches[0].header.base_offset);
-                assert_eq!(appended.last_offset + 1, self.model.log_end);
+                self.log().append(&batches).expect("appends");
+                assert_eq!(self.log().log_end(), self.model.log_end);
             }
             Step::Truncate(at) => {
                 let count = at.index(self.model.batches.len() + 1);

@@ -471,17 +471,22 @@ fn rolls_segments_by_time_index_and_offset() {
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
     let at =
         |base, time, size| batch(base, 0, &[time], &vec![0; size], Producer::NONE, Codec::None).stamped();
-    assert!(!log.append(&[at(0, 5000, 1)]).expect("appends").rolled);
-    assert!(!log.append(&[at(1, 5900, 1)]).expect("appends").rolled);
-    assert!(log.append(&[at(2, 5901, 1)]).expect("appends").rolled);
+    let rolls = |log: &mut ottla_storage::Log, batch| {
+        let before = log.reader().segment_count();
+        log.append(&[batch]).expect("appends");
+        log.reader().segment_count() > before
+    };
+    assert!(!rolls(&mut log, at(0, 5000, 1)));
+    assert!(!rolls(&mut log, at(1, 5900, 1)));
+    assert!(rolls(&mut log, at(2, 5901, 1)));
     // Records without timestamps roll by the wall clock.
-    assert!(log.append(&[at(3, 9000, 1)]).expect("appends").rolled);
+    assert!(rolls(&mut log, at(3, 9000, 1)));
     log.update_config(Arc::new(LogConfig { segment_ms: i64::MAX, ..(**log.config()).clone() }));
-    assert!(!log.append(&[at(4, 9000, 5000)]).expect("appends").rolled);
-    assert!(log.append(&[at(5, 9000, 1)]).expect("appends").rolled, "three index entries do not fit");
+    assert!(!rolls(&mut log, at(4, 9000, 5000)));
+    assert!(rolls(&mut log, at(5, 9000, 1)), "three index entries do not fit");
     let far = 5 + i64::from(i32::MAX);
-    assert!(!log.append(&[at(far, 9000, 1)]).expect("appends").rolled);
-    assert!(log.append(&[at(far + 1, 9000, 1)]).expect("appends").rolled);
+    assert!(!rolls(&mut log, at(far, 9000, 1)));
+    assert!(rolls(&mut log, at(far + 1, 9000, 1)));
     assert_eq!(log.reader().segments().last().map(|segment| segment.base_offset), Some(far + 1));
 }
 
@@ -500,8 +505,8 @@ fn loads_many_logs_on_several_threads() {
         log.set_high_watermark(1);
     }
     assert_eq!(dir.dirty().len(), 100);
-    assert_eq!(dir.checkpoint().expect("checkpoints").logs, 100);
-    assert_eq!(dir.checkpoint().expect("checkpoints").logs, 0);
+    assert_eq!(dir.checkpoint().expect("checkpoints"), 100);
+    assert_eq!(dir.checkpoint().expect("checkpoints"), 0);
     dir.write_kafka_checkpoints().expect("writes");
     drop((logs, dir));
     let dir = files.open(DirOptions { recovery_threads: 4, ..DirOptions::default() });
@@ -536,7 +541,7 @@ fn retries_only_the_epoch_files_that_failed() {
     for n in refused {
         fs::remove_dir(path(n, ".tmp")).expect("removes");
     }
-    assert_eq!(dir.checkpoint().expect("checkpoints").logs, 2);
+    assert_eq!(dir.checkpoint().expect("checkpoints"), 2);
     assert_eq!(written(), [true; 4]);
 }
 

@@ -189,7 +189,7 @@ impl PartitionBackup {
         let last = self.open_series.map(|open_series| open_series.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
         let guard = last.is_none().then(|| self.replica.keep_tombstones());
-        let _memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
+        let memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
         )?;
@@ -233,6 +233,9 @@ impl PartitionBackup {
         self.next_number = chunk.series.number.saturating_add(1);
         self.open_series =
             Some(SeriesSummary::with_chunk(self.open_series, &StoredChunk { chunk, size, modified: now }));
+        drop(memory);
+        // The wait comes last, because the object's time must be close to the time at which the log was read.
+        deps.tiering.take_upload_quota(size as usize).await;
         Ok(chunk.is_restore_point)
     }
 

@@ -116,13 +116,9 @@ impl ChunkName {
     /// an error here.
     pub fn check_format(&self, id: TopicPartitionId, path: &str, object: &[u8]) -> Result<(), String> {
         let Some((body @ [.., version], checksum)) = object.split_last_chunk() else { return Ok(()) };
-        let checked = format::check(path, (*version).into(), VERSION.into());
         // A higher version counts only with a valid checksum, because corruption may have changed its byte.
-        if checked.is_err() && u32::from_be_bytes(*checksum) == self.checksum(id, body) {
-            checked
-        } else {
-            Ok(())
-        }
+        let is_newer = *version > VERSION && u32::from_be_bytes(*checksum) == self.checksum(id, body);
+        if is_newer { format::check(path, (*version).into(), VERSION.into()) } else { Ok(()) }
     }
 
     /// Returns the batches of an object, or describes how it is corrupt. Call

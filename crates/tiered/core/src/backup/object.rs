@@ -128,13 +128,9 @@ impl BackupObjectName {
     /// an error here.
     pub fn check_format(&self, path: &str, object: &[u8]) -> Result<(), String> {
         let Some((body @ [version, ..], checksum)) = object.split_last_chunk() else { return Ok(()) };
-        let checked = format::check(path, (*version).into(), VERSION.into());
         // A higher version counts only with a valid checksum, because corruption may have changed its byte.
-        if checked.is_err() && u32::from_be_bytes(*checksum) == self.checksum(body) {
-            checked
-        } else {
-            Ok(())
-        }
+        let is_newer = *version > VERSION && u32::from_be_bytes(*checksum) == self.checksum(body);
+        if is_newer { format::check(path, (*version).into(), VERSION.into()) } else { Ok(()) }
     }
 
     /// Returns the entries of an object, or describes how it is corrupt. Call

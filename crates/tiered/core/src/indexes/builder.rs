@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 use ottla_records::{BatchHeader, NO_TIMESTAMP};
-use ottla_storage_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable, checkpoint_files::epochs_text};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{EncodedIndexes, IndexChecksums, IndexSizes, chunk::digest, formats};
@@ -78,7 +78,7 @@ impl IndexBuilder {
         self.index_time();
         self.digests.put_u32(self.digest);
         let snapshot = producers.kafka_snapshot();
-        let epochs = formats::write_epochs(epochs);
+        let epochs = epochs_text(epochs);
         let aborted = formats::write_aborted(aborted);
         let all: [&[u8]; 6] =
             [&self.offsets, &self.times, &snapshot, epochs.as_bytes(), &aborted, &self.digests];

@@ -3,7 +3,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_codec::{Decodable, Encodable, persisted::snapshot::AbortedTxn};
-use ottla_storage_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable, checkpoint_files::parse_epochs};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{FormatError, RemoteSegment, record::epochs_ascend, require};
@@ -71,27 +71,10 @@ pub(super) fn read_producers(bytes: &[u8]) -> Result<ProducerTable, FormatError>
     ProducerTable::from_kafka_snapshot(bytes).map_err(|error| FormatError(error.to_string()))
 }
 
-/// Returns the text of a `leader-epoch-checkpoint`: a version, a count, and a line per epoch.
-pub(super) fn write_epochs(epochs: &[(LeaderEpoch, Offset)]) -> String {
-    let mut text = format!("0\n{}\n", epochs.len());
-    text.extend(epochs.iter().map(|(epoch, start)| format!("{epoch} {start}\n")));
-    text
-}
-
+/// Reads a `leader-epoch-checkpoint`.
 pub(super) fn read_epochs(bytes: &[u8]) -> Result<Vec<(LeaderEpoch, Offset)>, FormatError> {
-    parse_epochs(bytes).filter(|epochs| epochs_ascend(epochs)).ok_or_else(|| corrupt("list of leader epochs"))
-}
-
-fn parse_epochs(bytes: &[u8]) -> Option<Vec<(LeaderEpoch, Offset)>> {
-    let mut lines = str::from_utf8(bytes).ok()?.lines();
-    let version = lines.next()?;
-    let count = lines.next()?.parse::<usize>().ok()?;
-    let mut epochs = Vec::new();
-    for line in lines {
-        let (epoch, start) = line.split_once(' ')?;
-        epochs.push((epoch.parse().ok()?, start.parse().ok()?));
-    }
-    (version == "0" && epochs.len() == count).then_some(epochs)
+    let epochs = str::from_utf8(bytes).ok().and_then(parse_epochs);
+    epochs.filter(|epochs| epochs_ascend(epochs)).ok_or_else(|| corrupt("list of leader epochs"))
 }
 
 /// Returns a transaction index. Its offsets are absolute.

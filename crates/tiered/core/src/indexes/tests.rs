@@ -76,7 +76,8 @@ fn reads_the_indexes_of_kafka() {
     assert_eq!([0, 108, 109, 112, 113].map(|offset| indexes.chunk_of_offset(offset)), [0, 0, 1, 1, 2]);
     assert_eq!([0, 1049, 1050, 2000].map(|timestamp| indexes.chunk_of_time(timestamp)), [0, 0, 1, 1]);
     assert_eq!(indexes.epochs, [(1, 0), (3, 80), (5, 106)]);
-    assert_eq!(formats::write_epochs(&indexes.epochs).as_bytes(), &INDEXES[162..]);
+    let epochs = ottla_storage_core::checkpoint_files::epochs_text(&indexes.epochs);
+    assert_eq!(epochs.as_bytes(), &INDEXES[162..]);
     assert_eq!(indexes.producers_before(110).first_unstable(), Some(90));
     assert!(!indexes.are_open_aborted);
 }

@@ -58,7 +58,7 @@ pub(super) async fn is_rolled_back(
         bucket.put(&name(version), Bytes::new()).await?;
         for old in versions {
             // Ignore errors, because uploads should work even if the bucket refuses deletions.
-            let _ = bucket.delete(&[name(old).as_str()]).await;
+            let _ = bucket.delete(&[name(old)]).await;
         }
     }
     Ok(version < stored)

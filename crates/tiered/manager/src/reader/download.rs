@@ -7,7 +7,7 @@ use ottla_bucket::{Bucket, BucketError};
 use ottla_tiered_core::{
     FormatError, RemoteSegment, SegmentState,
     indexes::Indexes,
-    manifest::{MAX_INDEXES_BYTES, MAX_MANIFEST_BYTES, Manifest},
+    manifest::{MAX_INDEXES_BYTES, Manifest},
     names::ObjectNames,
 };
 
@@ -16,6 +16,7 @@ use super::{
     cache::DownloadFailure,
     objects::{Batches, SegmentLayout, Span},
 };
+use crate::verify::get_manifest;
 
 /// A failed download, with the message to log.
 struct DownloadError(DownloadFailure, String);
@@ -23,10 +24,8 @@ struct DownloadError(DownloadFailure, String);
 impl From<BucketError> for DownloadError {
     fn from(error: BucketError) -> Self {
         let is_corruption = error.is_missing() || error.has_wrong_size();
-        Self(
-            if is_corruption { DownloadFailure::Corruption } else { DownloadFailure::Store },
-            error.to_string(),
-        )
+        let failure = if is_corruption { DownloadFailure::Corruption } else { DownloadFailure::Store };
+        Self(failure, error.to_string())
     }
 }
 
@@ -53,13 +52,10 @@ fn object_names(bucket: &Bucket, segment: &RemoteSegment) -> Result<ObjectNames,
 async fn load_layout(bucket: &Bucket, segment: &Arc<RemoteSegment>) -> Result<SegmentLayout, DownloadError> {
     let names = object_names(bucket, segment)?;
     let segment = Arc::clone(segment);
-    let (manifest, indexes) = tokio::join!(
-        bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
-        bucket.get(&names.indexes, MAX_INDEXES_BYTES)
-    );
+    let (manifest, indexes) =
+        tokio::join!(get_manifest(bucket, &names), bucket.get(&names.indexes, MAX_INDEXES_BYTES));
     // Check the format first, because a segment in a newer format need not have the same objects.
     let manifest = manifest?;
-    Manifest::check_format(&names.manifest, &manifest).map_err(BucketError::Unusable)?;
     let indexes = indexes?;
     verify_blocking(move || {
         let manifest = Manifest::decode(&manifest).map_err(|error| corrupt(&names.manifest, &error))?;

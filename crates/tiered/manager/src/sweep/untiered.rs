@@ -138,11 +138,8 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         }
         // Tiering may be enabled again while these metadata records are in flight, and the broker must not
         // rely on the segments then.
-        shared.metadata.anticipate_deletions(&expiry::state_change_records(
-            shared,
-            &segments,
-            SegmentState::DeleteStarted,
-        ));
+        let records = expiry::state_change_records(shared, &segments, SegmentState::DeleteStarted);
+        shared.metadata.anticipate_deletions(&records);
         expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await.and(checked)
     };
     deleted.await.inspect_err(|_| shared.counts.for_topic(&replica.name().topic).delete_errors.add(1))

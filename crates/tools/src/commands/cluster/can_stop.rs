@@ -20,7 +20,7 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
         return Err(unknown_broker_error(&snapshot, id));
     }
     let reasons = reasons(&snapshot, quorum.as_ref(), id, &output.command_prefix);
-    output.print_json(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
+    output.print_json(|| json!({ "id": id, "safe": reasons.is_empty(), "reasons": reasons }));
     if reasons.is_empty() {
         output.line(format_args!("Node {id} can stop now."));
         return Ok(0);

@@ -30,24 +30,14 @@ pub(super) async fn run(client: &Client, kind: StateKind, yes: bool, output: &mu
     };
     ask("This cannot be undone. Continue?", yes)?;
     send(client, &request).await?;
-    output.line("Done.");
-    output.print_json(|| json!({ "result": "done" }));
-    Ok(0)
+    output.finish("Done.", json!({ "applied": true }))
 }
 
 /// Sends a change of Ottla's own state to the controller.
 pub(super) async fn send(client: &Client, request: &IncrementalAlterConfigsRequest) -> Result<()> {
-    let sent = client.call(
-        "incrementalAlterConfigs",
-        Destination::Controller,
-        |_| request.clone(),
-        |_, response| {
-            response
-                .responses
-                .iter()
-                .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
-        },
-    );
-    sent.await?;
-    Ok(())
+    let response = client.send("incrementalAlterConfigs", Destination::Controller, request.clone()).await?;
+    Ok(response
+        .responses
+        .iter()
+        .try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))?)
 }

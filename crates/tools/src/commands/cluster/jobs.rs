@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use ottla_balancer_core::{FactorChange, Goals, MoveLimits, Plan, plan};
 use ottla_balancer_manager::{BalancerSnapshot, ClusterWatcher, PlanRun, RunOutcome, check_plan, is_reached};
-use ottla_client::{CallError as _, Client, Node, Topic};
+use ottla_client::{Client, Node, Topic};
 use ottla_types::{ErrorCode, NodeId, SystemClock};
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
@@ -36,30 +37,21 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
     let (snapshot, plan) = prepare(&mut watcher, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
-        return finish("planned", &plan, output);
+        return finish(false, &plan, output);
     }
     // An earlier run may have left moves and throttles.
     if !plan.moves.is_empty() || snapshot.cluster.has_own_throttle() {
-        confirm(
-            if plan.moves.is_empty() { "Finish the moves of an earlier run?" } else { "Move them?" },
-            &plan,
-            options,
-        )?;
+        let question =
+            if plan.moves.is_empty() { "Finish the moves of an earlier run?" } else { "Move them?" };
+        confirm(question, &plan, options)?;
         let mut signals = Signals::catch()?;
-        match carry_out(
-            watcher,
-            goals,
-            &plan,
-            options,
-            ProgressReporter::new(&mut signals, &output.command_prefix),
-        )
-        .await?
-        {
+        let reporter = ProgressReporter::new(&mut signals, &output.command_prefix);
+        match carry_out(watcher, goals, &plan, options, reporter).await? {
             RunOutcome::Interrupted => return interrupted(&plan, output),
             RunOutcome::Done(moves) => output.line_now(format_args!("Finished {}.", count(moves, "move"))),
         }
     }
-    finish("done", &plan, output)
+    finish(true, &plan, output)
 }
 
 /// Cordons the brokers `ids` and moves their replicas away. With `unregister`, it then waits until each has
@@ -79,7 +71,7 @@ pub(super) async fn drain(
     let (snapshot, plan) = prepare(&mut watcher, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
-        return finish("planned", &plan, output);
+        return finish(false, &plan, output);
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), &plan, options)?;
     let mut signals = Signals::catch()?;
@@ -114,7 +106,7 @@ pub(super) async fn drain(
             return interrupted(&plan, output);
         }
     }
-    finish("done", &plan, output)
+    finish(true, &plan, output)
 }
 
 /// Changes the replication factor of `topic` to `replicas`. Returns the exit code.
@@ -139,7 +131,7 @@ pub(super) async fn set_factor(
         ));
     }
     if options.dry_run {
-        return finish("planned", &plan, output);
+        return finish(false, &plan, output);
     }
     // An earlier run may have left its throttle behind. If other topics are moving, the throttle is still in
     // use.
@@ -154,7 +146,7 @@ pub(super) async fn set_factor(
         }
     }
     output.line_now(format_args!("Each partition of {topic} has {}.", count(replicas, "replica")));
-    finish("done", &plan, output)
+    finish(true, &plan, output)
 }
 
 /// Takes a cluster snapshot and computes the plan. Fails for an unknown broker or topic, and for a plan that
@@ -247,12 +239,13 @@ async fn unregister_when_stopped(
     Ok(true)
 }
 
-fn finish(result: &str, plan: &Plan, output: &mut Output) -> Result<u8> {
-    output.print_json(|| to_json(result, plan));
+fn finish(is_applied: bool, plan: &Plan, output: &mut Output) -> Result<u8> {
+    output.print_json(|| json!({ "applied": is_applied, "interrupted": false, "plan": to_json(plan) }));
     Ok(0)
 }
 
 fn interrupted(plan: &Plan, output: &mut Output) -> Result<u8> {
     output.line_now("Interrupted. Finished moves are kept. Run the same command to continue.");
-    finish("interrupted", plan, output).map(|_| INTERRUPTED)
+    output.print_json(|| json!({ "applied": false, "interrupted": true, "plan": to_json(plan) }));
+    Ok(INTERRUPTED)
 }

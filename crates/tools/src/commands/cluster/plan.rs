@@ -119,28 +119,34 @@ pub(super) fn confirm(question: &str, plan: &Plan, options: &Options) -> Result<
 }
 
 /// Returns the object for `--json`.
-pub(super) fn to_json(result: &str, plan: &Plan) -> Value {
+pub(super) fn to_json(plan: &Plan) -> Value {
     let moves = plan.moves.iter().map(|one| {
+        let at = one.name();
         let dirs = one.dirs.iter().map(|(broker, path)| json!({ "broker": broker, "path": path }));
         json!({
-            "partition": one.name().to_string(), "from": one.from, "to": one.to,
+            "topic": &*at.topic, "partition": at.partition, "from": one.from, "to": one.to,
             "dirs": Value::from_iter(dirs), "bytes": one.bytes, "reason": one.reason.to_string(),
         })
     });
-    let load = |Load { broker, replicas, leaders, bytes, traffic }: &Load| json!({ "broker": broker, "replicas": replicas, "leaders": leaders, "bytes": bytes, "traffic": traffic });
-    let fewer_racks = plan.fewer_racks.as_ref().map(
-        |it| json!({ "partitions": it.partitions, "offline": it.offline, "below_minimum": it.below_minimum }),
-    );
+    let load = |it: &Load| {
+        json!({
+            "id": it.broker, "replica_count": it.replicas, "leader_count": it.leaders, "bytes": it.bytes,
+            "bytes_per_second": it.traffic,
+        })
+    };
+    let fewer_racks = plan.fewer_racks.as_ref().map(|it| {
+        json!({
+            "partition_count": it.partitions, "offline_count": it.offline,
+            "below_minimum_count": it.below_minimum,
+        })
+    });
     json!({
-        "result": result,
-        "plan": {
-            "moves": Value::from_iter(moves),
-            "bytes": plan.bytes(),
-            "problems": Value::from_iter(plan.problems.iter().map(ToString::to_string)),
-            "fewer_racks": fewer_racks,
-            "nearly_full": plan.nearly_full,
-            "before": Value::from_iter(plan.before.iter().map(load)),
-            "after": Value::from_iter(plan.after.iter().map(load)),
-        },
+        "moves": Value::from_iter(moves),
+        "bytes": plan.bytes(),
+        "problems": Value::from_iter(plan.problems.iter().map(ToString::to_string)),
+        "fewer_racks": fewer_racks,
+        "nearly_full_brokers": plan.nearly_full,
+        "before": Value::from_iter(plan.before.iter().map(load)),
+        "after": Value::from_iter(plan.after.iter().map(load)),
     })
 }

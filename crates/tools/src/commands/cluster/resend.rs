@@ -74,15 +74,16 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         if !args.dry_run {
             letters.discard().await?;
         }
-        output.print_json(|| json!({ "found": total, "sent": 0 }));
+        output.print_json(|| json!({ "applied": !args.dry_run, "found_count": total, "sent_count": 0 }));
         return Ok(0);
     }
     if args.discard {
         ask("Discard them?", args.yes)?;
         letters.discard().await?;
-        output.line(format_args!("Discarded {}. --again can still send them.", count(total, "dead letter")));
-        output.print_json(|| json!({ "found": total, "sent": 0, "discarded": total }));
-        return Ok(0);
+        let text = format!("Discarded {}. --again can still send them.", count(total, "dead letter"));
+        let object =
+            json!({ "applied": true, "found_count": total, "sent_count": 0, "discarded_count": total });
+        return output.finish(text, object);
     }
     ask("Every group that reads these topics will get the records again. Send them?", args.yes)?;
     let _ = signals.set(Signals::catch()?);
@@ -135,7 +136,7 @@ fn report(outcome: &ResendOutcome, total: usize, again: bool, output: &mut Outpu
     }
     output.print_json(|| {
         json!({
-            "found": total, "sent": outcome.sent, "left": outcome.skipped,
+            "applied": true, "found_count": total, "sent_count": outcome.sent, "skipped_count": outcome.skipped,
             "complete": outcome.rest.is_none() && outcome.error.is_none(),
             "remaining": outcome.rest.as_ref().map(ToString::to_string), "errors": Value::from(errors),
         })

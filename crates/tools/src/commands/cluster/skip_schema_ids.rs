@@ -13,7 +13,6 @@ pub(super) async fn run(client: &Client, yes: bool, output: &mut Output) -> Resu
     let size = schema_ids::skip_size(random()() as u32);
     ask(&format!("Existing schemas keep their ids, and new ones skip {size}. Continue?"), yes)?;
     forget::send(client, &state_request(&[schema_ids::skip(size)])).await?;
-    output.line(format!("New schemas skip {size} ids in each context."));
-    output.print_json(|| json!({ "skipped": size }));
-    Ok(0)
+    let text = format!("New schemas skip {size} ids in each context.");
+    output.finish(text, json!({ "applied": true, "skipped_count": size }))
 }

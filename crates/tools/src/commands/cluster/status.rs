@@ -23,7 +23,7 @@ use ottla_types::{NodeId, TopicPartition, is_protected_topic};
 use serde_json::{Value, json};
 
 use super::{Output, UNHEALTHY, count, few, findings, size, snapshot_with_quorum};
-use crate::java::join;
+use crate::{commands::output::partition_object, java::join};
 
 pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a majority of the quorum's voters. \
      If they are running, check the network, and try another broker in --bootstrap-server.";
@@ -72,7 +72,9 @@ impl Status {
 
     fn partitions_with(&self, condition: PartitionCondition) -> Value {
         let topics = self.snapshot.layout.iter().flat_map(|layout| &layout.states);
-        topics.flat_map(|it| it.with(condition).iter().map(|index| format!("{}-{index}", it.name))).collect()
+        topics
+            .flat_map(|it| it.with(condition).iter().map(|index| partition_object(&it.name, *index)))
+            .collect()
     }
 
     fn brokers(&self) -> impl Iterator<Item = (&Broker, &Load)> {
@@ -195,7 +197,7 @@ impl Status {
             });
             json!({
                 "id": broker.id, "rack": broker.rack, "address": self.address(broker.id), "state": self.state(broker),
-                "replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes,
+                "replica_count": load.replicas, "leader_count": load.leaders, "bytes": load.bytes,
                 "dirs": Value::from_iter(dirs),
             })
         });
@@ -206,7 +208,7 @@ impl Status {
         let moves = self.moves().map(|(name, partition)| {
             let [from, to] = replicas_before_and_after(partition);
             let left = partition.bytes_left();
-            json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
+            json!({ "topic": &*name.topic, "partition": name.partition, "from": from, "to": to, "bytes_left": left })
         });
         let network = self.snapshot.network.iter().map(
             |view| json!({ "id": view.id, "clock_skew_ms": view.skew_ms, "unreachable": view.unreachable }),
@@ -222,12 +224,10 @@ impl Status {
             "groups": Value::from_iter(self.diagnosis.groups.iter().map(|it| findings::group_object(it, program))),
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
             "network": Value::from_iter(network), "versions": Value::from_iter(versions),
-            "partitions": {
-                "total": self.balancer_snapshot.cluster.partitions().count(),
-                "offline": self.partitions_with(PartitionCondition::Offline),
-                "below_minimum": self.partitions_with(PartitionCondition::BelowMinimum),
-                "under_replicated": self.partitions_with(PartitionCondition::OutOfSync),
-            },
+            "partition_count": self.balancer_snapshot.cluster.partitions().count(),
+            "offline_partitions": self.partitions_with(PartitionCondition::Offline),
+            "below_minimum_partitions": self.partitions_with(PartitionCondition::BelowMinimum),
+            "under_replicated_partitions": self.partitions_with(PartitionCondition::OutOfSync),
         })
     }
 }

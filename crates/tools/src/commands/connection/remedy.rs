@@ -5,13 +5,15 @@ use ottla_types::ErrorCode;
 
 use super::{Connection, SERVERS, protocol};
 
+const MAY_TAKE_EFFECT: &str = "A change can still take effect, so check the result before you repeat it";
+
 impl Connection {
     /// Appends the remedy to an error of the client.
     pub(in crate::commands) fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        match error.downcast_ref().and_then(|cause| self.remedy(cause)) {
-            Some(remedy) => anyhow::anyhow!("{error:#}. {remedy}"),
-            None => error,
-        }
+        let Some(cause) = error.downcast_ref() else { return error };
+        let warning = may_take_effect(cause).then(|| MAY_TAKE_EFFECT.to_owned());
+        let remedies = self.remedy(cause).into_iter().chain(warning);
+        remedies.fold(error, |error, remedy| anyhow::anyhow!("{error:#}. {remedy}"))
     }
 
     /// Returns what the user can do about an error, beyond what its message says.
@@ -50,6 +52,15 @@ impl Connection {
     /// True if an address is not one of the bootstrap servers.
     fn is_advertised(&self, address: &str) -> bool {
         !self.settings.get(SERVERS).unwrap_or_default().replace(['[', ']'], "").contains(address)
+    }
+}
+
+/// True if a request has got no answer in time, unless it is the one with which each command begins.
+fn may_take_effect(error: &Error) -> bool {
+    match error {
+        Error::Unreachable { call, .. } => call != "describeCluster",
+        Error::UnknownNode { .. } => false,
+        _ => error.code() == ErrorCode::REQUEST_TIMED_OUT,
     }
 }
 

@@ -112,7 +112,7 @@ pub(super) async fn reset(client: &Client, args: &ResetArgs, output: &mut Output
         reset_offsets(client, &group.listed, &new).await?;
     }
     let text = format!("The group {} has new offsets in {}.", quoted(id), count(new.len(), "partition"));
-    output.finish_change(is_applied, text, json!({ "id": id, "partitions": rows }))
+    output.finish_change(is_applied, text, json!({ "group": id, "partitions": rows }))
 }
 
 /// Deletes a group, or only its offsets in a topic.
@@ -146,7 +146,7 @@ pub(super) async fn delete(
         Some(_) => delete_offsets(client, &listed, &partitions).await?,
         None => client.delete_group(id).await?,
     }
-    output.finish_change(is_applied, format!("Deleted {subject}."), json!({ "id": id, "topic": topic }))
+    output.finish_change(is_applied, format!("Deleted {subject}."), json!({ "group": id, "topic": topic }))
 }
 
 /// Fails before the user is asked in vain. The coordinator checks again.

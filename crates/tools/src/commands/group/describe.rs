@@ -16,7 +16,10 @@ use serde_json::{Value, json};
 
 use super::FoundGroup;
 use crate::{
-    commands::{Output, UNHEALTHY, findings, output::table_of},
+    commands::{
+        Output, UNHEALTHY, findings,
+        output::{partition_object, table_of},
+    },
     console,
 };
 
@@ -53,7 +56,7 @@ pub(super) async fn list(client: &Client, output: &mut Output) -> Result<u8> {
             };
         }
     }
-    output.list(&["id", "type", "state", "members", "lag", "verdict"], groups.into_values().collect())
+    output.list(&["group", "type", "state", "member_count", "lag", "verdict"], groups.into_values().collect())
 }
 
 /// Returns the fields that describe a group as a whole. Without a diagnosis, the lag is that of `positions`.
@@ -67,8 +70,8 @@ fn summary(
         || {
             let lag: Option<i64> = positions.iter().map(|position| position.lag).sum();
             json!({
-                "id": group.id, "type": group.kind, "members": group.members, "verdict": null, "lag": lag,
-                "lag_ms": null, "findings": [],
+                "group": group.id, "type": group.kind, "member_count": group.members, "verdict": null,
+                "lag": lag, "lag_ms": null, "findings": [],
             })
         },
         |diagnosis| findings::group_object(diagnosis, &output.command_prefix),
@@ -81,7 +84,7 @@ fn summary(
 pub(super) fn print(group: &FoundGroup, output: &mut Output) -> u8 {
     let GroupProgress { listed, members, positions } = &group.progress;
     let mut object = summary(listed, positions, group.diagnosis.as_ref(), output);
-    output.line(table_of(&["id", "type", "state", "members", "lag"], &[object.clone()]));
+    output.line(table_of(&["group", "type", "state", "member_count", "lag"], &[object.clone()]));
     output.line("");
     match &group.diagnosis {
         Some(diagnosis) => findings::print_group(diagnosis, output),
@@ -91,7 +94,7 @@ pub(super) fn print(group: &FoundGroup, output: &mut Output) -> u8 {
         members.iter().flat_map(|it| it.partitions.iter().map(move |at| (at, it))).collect();
     let mut sorted = Vec::from_iter(positions);
     sorted.shared_sort_by(|a, b| a.partition.cmp(&b.partition));
-    let partitions = Vec::from_iter(sorted.into_iter().map(|it| {
+    let mut partitions = Vec::from_iter(sorted.into_iter().map(|it| {
         json!({
             "topic": &*it.partition.topic, "partition": it.partition.partition, "offset": it.next_offset,
             "end_offset": it.offsets.as_ref().map(|log| log.end), "lag": it.lag,
@@ -100,14 +103,17 @@ pub(super) fn print(group: &FoundGroup, output: &mut Output) -> u8 {
         })
     }));
     output.section(&["topic", "partition", "offset", "end_offset", "lag", "age", "client_id"], &partitions);
+    // Scripts have `lag_ms` instead.
+    partitions.iter_mut().filter_map(Value::as_object_mut).for_each(|it| _ = it.remove("age"));
     let member = |it: &Member| {
-        let partitions = Vec::from_iter(it.partitions.iter().map(ToString::to_string));
+        let partitions =
+            Vec::from_iter(it.partitions.iter().map(|at| partition_object(&at.topic, at.partition)));
         json!({ "member_id": it.id, "client_id": it.client_id, "host": it.host, "partitions": partitions })
     };
     let members = Vec::from_iter(members.iter().map(member));
     output.section(&["member_id", "client_id", "host", "partitions"], &members);
     object["partitions"] = partitions.into();
-    object["assignments"] = members.into();
+    object["members"] = members.into();
     output.print_json(|| object);
     if group.diagnosis.as_ref().is_some_and(|it| it.verdict().is_problem()) { UNHEALTHY } else { 0 }
 }

@@ -86,7 +86,7 @@ pub(super) async fn create(client: &Client, args: &CreateArgs, output: &mut Outp
         } else {
             format!("The topic {name} exists.")
         });
-        results.push(json!({ "name": name, "created": is_new }));
+        results.push(json!({ "topic": name, "created": is_new }));
     }
     output.print_json(|| results.into());
     Ok(0)
@@ -122,7 +122,7 @@ pub(super) async fn alter(client: &Client, args: &AlterArgs, output: &mut Output
     output.finish_change(
         is_applied,
         format!("Changed the topic {name}."),
-        json!({ "name": name, "warnings": warnings }),
+        json!({ "topic": name, "warnings": warnings }),
     )
 }
 

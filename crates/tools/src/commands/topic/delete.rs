@@ -79,12 +79,15 @@ pub(super) async fn trim(client: &Client, args: &TrimArgs, output: &mut Output) 
     for (at, found) in client.target_offsets(&partitions, &target).await? {
         let end = found.offset();
         let deleted = end - found.log.start;
-        rows.push(json!({ "partition": at.partition, "old_start": found.log.start, "new_start": end, "records": deleted }));
+        rows.push(json!({
+            "partition": at.partition, "old_start_offset": found.log.start, "new_start_offset": end,
+            "record_count": deleted,
+        }));
         total += deleted;
         ends.insert(at, end);
     }
     let records = count(total, "record");
-    output.line_now(table_of(&["partition", "old_start", "new_start", "records"], &rows));
+    output.line_now(table_of(&["partition", "old_start_offset", "new_start_offset", "record_count"], &rows));
     let is_applied = args.consent.ask(&format!("Delete {records} of {name}?"))?;
     if is_applied {
         client.delete_records_before(partitions, ends, 0).await.map_err(Error::of_record_deletion)?;
@@ -92,6 +95,6 @@ pub(super) async fn trim(client: &Client, args: &TrimArgs, output: &mut Output) 
     output.finish_change(
         is_applied,
         format!("Deleted {records} of {name}."),
-        json!({ "name": name, "partitions": rows }),
+        json!({ "topic": name, "partitions": rows }),
     )
 }

@@ -15,9 +15,9 @@ pub(super) async fn list(client: &Client, with_internal: bool, output: &mut Outp
     topics.retain(|topic| with_internal || !(topic.internal || is_protected_topic(&topic.name)));
     let object = |topic: &Topic| {
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
-        json!({ "name": topic.name, "partitions": topic.partitions.len(), "replicas": replicas })
+        json!({ "topic": topic.name, "partition_count": topic.partitions.len(), "replication_factor": replicas })
     };
-    output.list(&["name", "partitions", "replicas"], topics.iter().map(object).collect())
+    output.list(&["topic", "partition_count", "replication_factor"], topics.iter().map(object).collect())
 }
 
 pub(super) async fn run(client: &Client, name: &str, all_configs: bool, output: &mut Output) -> Result<u8> {
@@ -55,8 +55,9 @@ pub(super) async fn run(client: &Client, name: &str, all_configs: bool, output: 
     }
     output.section(&["config", "value", "meaning"], &rows);
     let configs = config.is_ok().then_some(configs);
+    let id = topic.id.to_string();
     output.print_json(
-        || json!({ "name": name, "id": topic.id.to_string(), "partitions": partitions, "configs": configs }),
+        || json!({ "topic": name, "topic_id": id, "partitions": partitions, "configs": configs }),
     );
     Ok(0)
 }

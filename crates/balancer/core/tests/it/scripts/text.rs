@@ -37,7 +37,7 @@ pub(super) fn actions(actions: &Actions) -> Vec<String> {
 }
 
 pub(super) fn progress(progress: &Progress) -> String {
-    let Progress { finished, running, moves_left, bytes_left, pause, end } = progress;
+    let Progress { finished, running, moves_left, bytes_left, pause, end, .. } = progress;
     let pause = pause.as_ref().map_or(String::new(), |pause| format!(", paused: {pause}"));
     let end = end.map_or(String::new(), |end| format!(", end: {end:?}"));
     format!(

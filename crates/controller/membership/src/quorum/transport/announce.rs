@@ -9,6 +9,7 @@ use std::{sync::Weak, time::Duration};
 use futures::future::join_all;
 use ottla_codec::messages::OttlaRaftRequest;
 use ottla_controller_core::Controller;
+use ottla_net::peer::PeerError;
 use ottla_raft::Handle;
 use ottla_types::{ErrorCode, WarnOnce, warn_once};
 use tokio::time::Instant;
@@ -40,12 +41,21 @@ impl LeaderlessWarning {
         Self { since: now, next: now + FIRST_WARNING }
     }
 
-    fn log_if_due(&mut self, unreachable: &[String]) {
+    /// `kafka` are the addresses at which a controller without Ottla's API has answered.
+    fn log_if_due(&mut self, unreachable: &[String], kafka: &[String]) {
         let now = Instant::now();
         if now < self.next {
             return;
         }
         self.next = now + WARNING_INTERVAL;
+        if !kafka.is_empty() {
+            return warn!(
+                "These controllers run Kafka, which cannot share a quorum with Ottla: {}. Nothing is harmed \
+                 while this one waits. To finish the switch, stop them and start Ottla on their directories. \
+                 To go back, start Kafka here again",
+                kafka.join(", ")
+            );
+        }
         let unreachable = if unreachable.is_empty() { "none".to_owned() } else { unreachable.join(", ") };
         warn!(
             "No controller has been active for {} s, as far as this node knows. A majority of the voters must run \
@@ -93,16 +103,22 @@ pub(super) async fn announce(sender: Weak<SenderState>, quorum: Handle<Controlle
                 // This node still has no leader, possibly because another node has taken over this address.
                 // If the suspicion persists, the connection is replaced.
                 peer.suspect_wrong_node();
-                (address, response.ok().map(|(_, response)| ErrorCode(response.error_code)))
+                let code = match response {
+                    Ok((_, response)) => Some(ErrorCode(response.error_code)),
+                    Err(PeerError::Unsupported { theirs: None, .. }) => Some(ErrorCode::UNSUPPORTED_VERSION),
+                    Err(_) => None,
+                };
+                (address, code)
             });
         }
         drop(sender);
         let mut responses = join_all(requests).await;
         responses.sort();
         let name = |(host, port): &(String, u16)| format!("{host}:{port}");
-        let unreachable =
-            responses.iter().filter(|(_, code)| code.is_none()).map(|(address, _)| name(address));
-        leaderless_warning.log_if_due(&unreachable.collect::<Vec<_>>());
+        let with = |wanted| -> Vec<_> {
+            responses.iter().filter(|(_, code)| *code == wanted).map(|(address, _)| name(address)).collect()
+        };
+        leaderless_warning.log_if_due(&with(None), &with(Some(ErrorCode::UNSUPPORTED_VERSION)));
         let refusals = responses
             .iter()
             .filter_map(|(address, code)| Some((address, code.filter(|code| is_refusal(*code))?)))

@@ -26,7 +26,7 @@ use ottla_raft::{
 };
 use ottla_records::{Batch, StampedBatch};
 use ottla_storage::Store;
-use ottla_types::{NodeId, Offset, SystemClock};
+use ottla_types::{LeaderEpoch, NodeId, Offset, SystemClock};
 use uuid::Uuid;
 
 /// A metadata log that outlives its driver, as a disk does.
@@ -52,6 +52,9 @@ impl MetadataLog for Disk {
         each: &mut dyn FnMut(Batch) -> Result<(), RaftError>,
     ) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").read(from, each)
+    }
+    fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, RaftError> {
+        self.0.lock().expect("no panic").epoch_at(offset)
     }
     fn truncate(&mut self, end: Offset) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").truncate(end)

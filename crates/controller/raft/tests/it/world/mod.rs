@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_controller_core::{Command, CommandResponse, Controller, State};
 use ottla_raft::{
-    Core, InitialVoters, MemoryDisk, Message, MessageType, MetadataLog, Options, Output, PeerInfo, RaftError,
-    SubmitError, Voter, VoterChange, VoterEndpoint, node_of,
+    Core, InitialVoters, MemoryDisk, Message, MessageType, Options, Output, PeerInfo, RaftError, SubmitError,
+    Voter, VoterChange, VoterEndpoint, node_of,
 };
 use ottla_state_machine::{Ctx, RequestToken};
 use ottla_types::{ApiError, Millis, NodeId};
@@ -337,18 +337,22 @@ impl World {
                 .members
                 .values()
                 .filter_map(|one| one.core.as_ref())
-                .map(|core| (core.log().end(), core.status().leader))
+                .map(|core| (core.log().end(), core.status().high_watermark, core.status().leader))
                 .collect();
-            ends.len() == 1 && ends.first().is_some_and(|(_, leader)| leader.is_some())
+            ends.len() == 1
+                && ends
+                    .first()
+                    .is_some_and(|(end, high_watermark, leader)| end == high_watermark && leader.is_some())
         });
         self.compare();
     }
 
-    /// Checks that batches at the same offset are identical on all members.
+    /// Checks that committed batches at the same offset are identical on all members.
     pub fn compare(&self) {
         let mut known: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
         for (id, member) in &self.members {
-            for batch in member.disk.log().batches() {
+            let end = member.core.as_ref().map_or(0, |core| core.status().high_watermark);
+            for batch in member.disk.log().batches().iter().filter(|batch| batch.header.base_offset < end) {
                 let bytes = [&batch.header.to_bytes()[..], batch.payload()].concat();
                 let before = known.entry(batch.header.base_offset).or_insert_with(|| bytes.clone());
                 assert!(*before == bytes, "node {id} differs at offset {}", batch.header.base_offset);
@@ -364,8 +368,4 @@ impl World {
     pub fn topics(&self, id: NodeId) -> usize {
         self.members[&id].core.as_ref().map_or(0, |core| core.committed().image.topics.len())
     }
-}
-
-pub fn end_of(member: &Member) -> i64 {
-    member.core.as_ref().map_or(-1, |core| MetadataLog::end(&member.disk).min(core.log().end()))
 }

@@ -1,12 +1,15 @@
 //! Converts the records of consumer groups to and from Kafka's schemas for `__consumer_offsets`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as OffsetsTopicRecord,
+        Record as Stored,
         consumer_group_current_member_assignment_value::TopicPartitions,
         consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol},
         consumer_group_target_assignment_member_value::TopicPartition,
@@ -16,12 +19,14 @@ use ottla_codec::{
 };
 use ottla_types::{TopicId, TopicPartitionId};
 
-use super::{Encoded, member_state, text, with_epochs};
+use super::{
+    Encoded, decode_shared, member_state, partition_ids, per_topic, target_epoch, text, with_epochs,
+};
 use crate::{
     Protocol, Record,
     types::{
         consumer::{ClassicDetails, Consumer, ConsumerGroupRecord, ResolvedRegex, Subscription},
-        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord},
     },
 };
 
@@ -31,13 +36,13 @@ const FIRST_STATE: i8 = 0;
 /// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => OffsetsTopicRecord::ConsumerGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::ConsumerGroupMetadata(
             ConsumerGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ConsumerGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::ConsumerGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::ConsumerGroupTargetAssignmentMetadata(
             ConsumerGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ConsumerGroupTargetAssignmentMetadataValue::default()
@@ -45,27 +50,20 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => OffsetsTopicRecord::ConsumerGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
             ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => OffsetsTopicRecord::ConsumerGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
-            value.as_ref().map(|tps| {
-                // A target assignment has no epochs, so 0 is only a placeholder.
-                let topics = by_topic(tps.iter().map(|tp| (tp, &0))).into_iter();
-                let topics = topics.map(|it| {
-                    TopicPartition::default().with_topic_id(it.topic_id).with_partitions(it.partitions)
-                });
-                ConsumerGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
-            }),
+            value.as_deref().map(encode_target),
         ),
-        ModernRecord::Current(id, value) => OffsetsTopicRecord::ConsumerGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
             ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
         ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, value)) => {
-            OffsetsTopicRecord::ConsumerGroupRegularExpression(
+            Stored::ConsumerGroupRegularExpression(
                 ConsumerGroupRegularExpressionKey::default()
                     .with_group_id(group)
                     .with_regular_expression(wire(regex)),
@@ -73,19 +71,17 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
             )
         }
         ModernRecord::Specific(ConsumerGroupRecord::LegacyPartitionMetadata(value)) => {
-            return Ok((
-                encode_key(&ConsumerGroupPartitionMetadataKey::default().with_group_id(group))?,
-                value.clone(),
-            ));
+            let key = ConsumerGroupPartitionMetadataKey::default().with_group_id(group);
+            return Ok((encode_key(&key)?, value.clone()));
         }
     };
     stored.encode(0)
 }
 
 /// Returns `None` for records of other types. `raw` is the encoded value.
-pub(super) fn decode(stored: &OffsetsTopicRecord, raw: Option<&[u8]>) -> Option<Record> {
+pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
     let (group, record) = match stored {
-        OffsetsTopicRecord::ConsumerGroupMetadata(key, value) => {
+        Stored::ConsumerGroupMetadata(key, value) => {
             let epoch = value.as_ref().map(|it| GroupEpoch {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash,
@@ -93,57 +89,40 @@ pub(super) fn decode(stored: &OffsetsTopicRecord, raw: Option<&[u8]>) -> Option<
             });
             (&key.group_id, ModernRecord::Epoch(epoch))
         }
-        OffsetsTopicRecord::ConsumerGroupTargetAssignmentMetadata(key, value) => {
-            let epoch = (value.as_ref()).map(|it| TargetEpoch {
-                epoch: it.assignment_epoch,
-                computed_at_ms: it.assignment_timestamp,
-            });
+        Stored::ConsumerGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = value.as_ref().map(|it| target_epoch(it.assignment_epoch, it.assignment_timestamp));
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        OffsetsTopicRecord::ConsumerGroupMemberMetadata(key, value) => (
-            &key.group_id,
-            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::ConsumerGroupTargetAssignmentMember(key, value) => {
-            let tps = value.as_ref().map(|value| {
-                let topics = value.topic_partitions.iter();
-                Arc::new(
-                    topics.flat_map(|it| it.partitions.iter().map(|index| tp(it.topic_id, *index))).collect(),
-                )
-            });
-            (&key.group_id, ModernRecord::Target(text(&key.member_id), tps))
+        Stored::ConsumerGroupMemberMetadata(key, value) => {
+            (&key.group_id, ModernRecord::Member(text(&key.member_id), decode_shared(value, decode_member)))
         }
-        OffsetsTopicRecord::ConsumerGroupCurrentMemberAssignment(key, value) => (
-            &key.group_id,
-            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::ConsumerGroupRegularExpression(key, value) => {
-            let resolved = value.as_ref().map(|it| ResolvedRegex {
-                topics: it.topics.iter().map(text).collect(),
-                metadata_offset: it.version,
-                resolved_at_ms: it.timestamp,
-            });
-            (
-                &key.group_id,
-                ModernRecord::Specific(ConsumerGroupRecord::Regex(
-                    text(&key.regular_expression),
-                    resolved.map(Arc::new),
-                )),
-            )
+        Stored::ConsumerGroupTargetAssignmentMember(key, value) => {
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), decode_shared(value, decode_target)))
         }
-        OffsetsTopicRecord::ConsumerGroupPartitionMetadata(key, _) => (
-            &key.group_id,
-            ModernRecord::Specific(ConsumerGroupRecord::LegacyPartitionMetadata(
-                raw.map(Bytes::copy_from_slice),
-            )),
-        ),
+        Stored::ConsumerGroupCurrentMemberAssignment(key, value) => {
+            (&key.group_id, ModernRecord::Current(text(&key.member_id), decode_shared(value, decode_current)))
+        }
+        Stored::ConsumerGroupRegularExpression(key, value) => {
+            let regex =
+                ConsumerGroupRecord::Regex(text(&key.regular_expression), decode_shared(value, decode_regex));
+            (&key.group_id, ModernRecord::Specific(regex))
+        }
+        Stored::ConsumerGroupPartitionMetadata(key, _) => {
+            let legacy = ConsumerGroupRecord::LegacyPartitionMetadata(raw.map(Bytes::copy_from_slice));
+            (&key.group_id, ModernRecord::Specific(legacy))
+        }
         _ => return None,
     };
     Some(Record::Consumer(text(group), record))
 }
 
-fn tp(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
-    TopicPartitionId { topic: TopicId(topic), partition }
+fn encode_target(target: &BTreeSet<TopicPartitionId>) -> ConsumerGroupTargetAssignmentMemberValue {
+    let entry = |id, partitions| TopicPartition::default().with_topic_id(id).with_partitions(partitions);
+    ConsumerGroupTargetAssignmentMemberValue::default().with_topic_partitions(per_topic(target.iter(), entry))
+}
+
+fn decode_target(value: &ConsumerGroupTargetAssignmentMemberValue) -> BTreeSet<TopicPartitionId> {
+    value.topic_partitions.iter().flat_map(|it| partition_ids(it.topic_id, &it.partitions)).collect()
 }
 
 /// Returns sorted partitions with their epochs, by topic.
@@ -172,9 +151,14 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> CurrentA
     let tps = |topics: &[TopicPartitions]| {
         let mut tps = BTreeMap::new();
         for topic in topics {
+            let id = TopicId(topic.topic_id);
             let partitions =
                 with_epochs(&topic.partitions, topic.assignment_epochs.as_ref(), value.member_epoch);
-            tps.extend(partitions.into_iter().map(|(index, epoch)| (tp(topic.topic_id, index), epoch)));
+            tps.extend(
+                partitions
+                    .into_iter()
+                    .map(|(partition, epoch)| (TopicPartitionId { topic: id, partition }, epoch)),
+            );
         }
         tps
     };
@@ -234,4 +218,9 @@ fn encode_regex(resolved: &ResolvedRegex) -> ConsumerGroupRegularExpressionValue
         .with_topics(resolved.topics.iter().map(|topic| wire(topic)).collect())
         .with_version(resolved.metadata_offset)
         .with_timestamp(resolved.resolved_at_ms)
+}
+
+fn decode_regex(value: &ConsumerGroupRegularExpressionValue) -> ResolvedRegex {
+    let topics = value.topics.iter().map(text).collect();
+    ResolvedRegex { topics, metadata_offset: value.version, resolved_at_ms: value.timestamp }
 }

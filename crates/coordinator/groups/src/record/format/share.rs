@@ -1,11 +1,11 @@
 //! Converts the records of share groups to and from Kafka's schemas for `__consumer_offsets`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as OffsetsTopicRecord,
+        Record as Stored,
         share_group_current_member_assignment_value::TopicPartitions,
         share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo},
         share_group_target_assignment_member_value::TopicPartition,
@@ -14,13 +14,12 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_types::{CollectTree, TopicId, TopicPartitionId};
-use uuid::Uuid;
 
-use super::{Encoded, text};
+use super::{Encoded, decode_shared, partition_ids, per_topic, target_epoch, text};
 use crate::{
     Record,
     types::{
-        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord},
         share::{Share, StatePartitions, StateTopic},
     },
 };
@@ -28,13 +27,13 @@ use crate::{
 /// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => OffsetsTopicRecord::ShareGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::ShareGroupMetadata(
             ShareGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ShareGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::ShareGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::ShareGroupTargetAssignmentMetadata(
             ShareGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ShareGroupTargetAssignmentMetadataValue::default()
@@ -42,24 +41,19 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => OffsetsTopicRecord::ShareGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::ShareGroupMemberMetadata(
             ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => OffsetsTopicRecord::ShareGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
             ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
-            value.as_ref().map(|tps| {
-                let topics = by_topic(tps.iter()).into_iter();
-                let topics =
-                    topics.map(|(id, it)| TopicPartition::default().with_topic_id(id).with_partitions(it));
-                ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
-            }),
+            value.as_deref().map(encode_target),
         ),
-        ModernRecord::Current(id, value) => OffsetsTopicRecord::ShareGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
             ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Specific(value) => OffsetsTopicRecord::ShareGroupStatePartitionMetadata(
+        ModernRecord::Specific(value) => Stored::ShareGroupStatePartitionMetadata(
             ShareGroupStatePartitionMetadataKey::default().with_group_id(group),
             value.as_deref().map(encode_partitions),
         ),
@@ -68,9 +62,9 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
 }
 
 /// Returns `None` for records of other types.
-pub(super) fn decode(stored: &OffsetsTopicRecord) -> Option<Record> {
+pub(super) fn decode(stored: &Stored) -> Option<Record> {
     let (group, record): (_, ModernRecord<Share>) = match stored {
-        OffsetsTopicRecord::ShareGroupMetadata(key, value) => {
+        Stored::ShareGroupMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| GroupEpoch {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash,
@@ -78,45 +72,34 @@ pub(super) fn decode(stored: &OffsetsTopicRecord) -> Option<Record> {
             });
             (&key.group_id, ModernRecord::Epoch(epoch))
         }
-        OffsetsTopicRecord::ShareGroupTargetAssignmentMetadata(key, value) => {
-            let epoch = (value.as_ref()).map(|it| TargetEpoch {
-                epoch: it.assignment_epoch,
-                computed_at_ms: it.assignment_timestamp,
-            });
+        Stored::ShareGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = value.as_ref().map(|it| target_epoch(it.assignment_epoch, it.assignment_timestamp));
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        OffsetsTopicRecord::ShareGroupMemberMetadata(key, value) => (
-            &key.group_id,
-            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::ShareGroupTargetAssignmentMember(key, value) => {
-            let target = value.as_ref().map(|value| {
-                Arc::new(
-                    value.topic_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions)).collect(),
-                )
-            });
-            (&key.group_id, ModernRecord::Target(text(&key.member_id), target))
+        Stored::ShareGroupMemberMetadata(key, value) => {
+            (&key.group_id, ModernRecord::Member(text(&key.member_id), decode_shared(value, decode_member)))
         }
-        OffsetsTopicRecord::ShareGroupCurrentMemberAssignment(key, value) => (
-            &key.group_id,
-            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::ShareGroupStatePartitionMetadata(key, value) => {
-            (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_partitions).map(Arc::new)))
+        Stored::ShareGroupTargetAssignmentMember(key, value) => {
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), decode_shared(value, decode_target)))
+        }
+        Stored::ShareGroupCurrentMemberAssignment(key, value) => {
+            (&key.group_id, ModernRecord::Current(text(&key.member_id), decode_shared(value, decode_current)))
+        }
+        Stored::ShareGroupStatePartitionMetadata(key, value) => {
+            (&key.group_id, ModernRecord::Specific(decode_shared(value, decode_partitions)))
         }
         _ => return None,
     };
     Some(Record::Share(text(group), record))
 }
 
-fn tps(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
-    partitions.iter().map(move |&partition| TopicPartitionId { topic: TopicId(topic), partition })
+fn encode_target(target: &BTreeSet<TopicPartitionId>) -> ShareGroupTargetAssignmentMemberValue {
+    let entry = |id, partitions| TopicPartition::default().with_topic_id(id).with_partitions(partitions);
+    ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(per_topic(target.iter(), entry))
 }
 
-fn by_topic<'a>(tps: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
-    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-    tps.for_each(|tp| topics.entry(tp.topic.0).or_default().push(tp.partition));
-    topics
+fn decode_target(value: &ShareGroupTargetAssignmentMemberValue) -> BTreeSet<TopicPartitionId> {
+    value.topic_partitions.iter().flat_map(|it| partition_ids(it.topic_id, &it.partitions)).collect()
 }
 
 fn encode_member(metadata: &MemberMetadata<Share>) -> ShareGroupMemberMetadataValue {
@@ -138,18 +121,17 @@ fn decode_member(value: &ShareGroupMemberMetadataValue) -> MemberMetadata<Share>
 }
 
 fn encode_current(current: &CurrentAssignment<Share>) -> ShareGroupCurrentMemberAssignmentValue {
-    let topics = by_topic(current.assigned.keys()).into_iter();
-    let topics = topics.map(|(id, it)| TopicPartitions::default().with_topic_id(id).with_partitions(it));
+    let entry = |id, partitions| TopicPartitions::default().with_topic_id(id).with_partitions(partitions);
     ShareGroupCurrentMemberAssignmentValue::default()
         .with_member_epoch(current.epoch)
         .with_previous_member_epoch(current.previous_epoch)
         .with_state(current.state as i8)
-        .with_assigned_partitions(topics.collect())
+        .with_assigned_partitions(per_topic(current.assigned.keys(), entry))
 }
 
 /// Decodes a current assignment as stable, which is the only state that members of share groups have.
 fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> CurrentAssignment<Share> {
-    let assigned = value.assigned_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions));
+    let assigned = value.assigned_partitions.iter().flat_map(|it| partition_ids(it.topic_id, &it.partitions));
     CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,

@@ -8,7 +8,7 @@ use std::{
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as OffsetsTopicRecord, streams_group_current_member_assignment_value::TaskIds,
+        Record as Stored, streams_group_current_member_assignment_value::TaskIds,
         streams_group_member_metadata_value as member, streams_group_metadata_value::LastAssignmentConfig,
         streams_group_target_assignment_member_value as target, streams_group_topology_value as topology, *,
     },
@@ -16,11 +16,11 @@ use ottla_codec::{
 };
 use ottla_types::CollectTree;
 
-use super::{Encoded, member_state, text, with_epochs};
+use super::{Encoded, decode_shared, member_state, target_epoch, text, with_epochs};
 use crate::{
     Record,
     types::{
-        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord},
         streams::{
             AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata,
             Subtopology, Task, TopicInfo, Topology,
@@ -37,11 +37,11 @@ const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 /// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => OffsetsTopicRecord::StreamsGroupMetadata(
+        ModernRecord::Epoch(value) => Stored::StreamsGroupMetadata(
             StreamsGroupMetadataKey::default().with_group_id(group),
             value.as_ref().map(encode_epoch),
         ),
-        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::StreamsGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => Stored::StreamsGroupTargetAssignmentMetadata(
             StreamsGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 StreamsGroupTargetAssignmentMetadataValue::default()
@@ -49,19 +49,19 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => OffsetsTopicRecord::StreamsGroupMemberMetadata(
+        ModernRecord::Member(id, value) => Stored::StreamsGroupMemberMetadata(
             StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => OffsetsTopicRecord::StreamsGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
             StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_target),
         ),
-        ModernRecord::Current(id, value) => OffsetsTopicRecord::StreamsGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
             StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Specific(value) => OffsetsTopicRecord::StreamsGroupTopology(
+        ModernRecord::Specific(value) => Stored::StreamsGroupTopology(
             StreamsGroupTopologyKey::default().with_group_id(group),
             value.as_deref().map(encode_topology),
         ),
@@ -70,32 +70,26 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded
 }
 
 /// Returns `None` for records of other types.
-pub(super) fn decode(stored: &OffsetsTopicRecord) -> Option<Record> {
+pub(super) fn decode(stored: &Stored) -> Option<Record> {
     let (group, record) = match stored {
-        OffsetsTopicRecord::StreamsGroupMetadata(key, value) => {
+        Stored::StreamsGroupMetadata(key, value) => {
             (&key.group_id, ModernRecord::Epoch(value.as_ref().map(decode_epoch)))
         }
-        OffsetsTopicRecord::StreamsGroupTargetAssignmentMetadata(key, value) => {
-            let epoch = (value.as_ref()).map(|it| TargetEpoch {
-                epoch: it.assignment_epoch,
-                computed_at_ms: it.assignment_timestamp,
-            });
+        Stored::StreamsGroupTargetAssignmentMetadata(key, value) => {
+            let epoch = value.as_ref().map(|it| target_epoch(it.assignment_epoch, it.assignment_timestamp));
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        OffsetsTopicRecord::StreamsGroupMemberMetadata(key, value) => (
-            &key.group_id,
-            ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::StreamsGroupTargetAssignmentMember(key, value) => (
-            &key.group_id,
-            ModernRecord::Target(text(&key.member_id), value.as_ref().map(decode_target).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::StreamsGroupCurrentMemberAssignment(key, value) => (
-            &key.group_id,
-            ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
-        ),
-        OffsetsTopicRecord::StreamsGroupTopology(key, value) => {
-            (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_topology).map(Arc::new)))
+        Stored::StreamsGroupMemberMetadata(key, value) => {
+            (&key.group_id, ModernRecord::Member(text(&key.member_id), decode_shared(value, decode_member)))
+        }
+        Stored::StreamsGroupTargetAssignmentMember(key, value) => {
+            (&key.group_id, ModernRecord::Target(text(&key.member_id), decode_shared(value, decode_target)))
+        }
+        Stored::StreamsGroupCurrentMemberAssignment(key, value) => {
+            (&key.group_id, ModernRecord::Current(text(&key.member_id), decode_shared(value, decode_current)))
+        }
+        Stored::StreamsGroupTopology(key, value) => {
+            (&key.group_id, ModernRecord::Specific(decode_shared(value, decode_topology)))
         }
         _ => return None,
     };
@@ -210,11 +204,7 @@ fn decode_target(value: &StreamsGroupTargetAssignmentMemberValue) -> BTreeSet<Ta
     {
         for ids in list {
             let id = text(&ids.subtopology_id);
-            tasks.extend(ids.partitions.iter().map(|it| Task {
-                role,
-                subtopology: id.clone(),
-                partition: *it,
-            }));
+            tasks.extend(ids.partitions.iter().map(|it| Task::new(role, &id, *it)));
         }
     }
     tasks
@@ -244,7 +234,7 @@ fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> CurrentAs
                 with_epochs(&ids.partitions, ids.assignment_epochs.as_ref(), value.member_epoch)
             {
                 let epoch = if role == Role::Active { epoch } else { 0 };
-                tasks.insert(Task { role, subtopology: id.clone(), partition }, epoch);
+                tasks.insert(Task::new(role, &id, partition), epoch);
             }
         }
         tasks

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
 use ottla_groups::{
-    Command, GroupsConfig, MigrationPolicy,
+    Command, GroupsConfig,
     consumer::{ConsumerHeartbeat, DescribeConsumerGroup, TopicFilter},
     modern::MemberHeartbeat,
     streams::{
@@ -24,16 +24,15 @@ pub(super) fn configure(config: &mut GroupsConfig, args: Args<'_, '_>) -> Result
     let interval = args.take_key("interval").map(str::parse).transpose()?;
     let heartbeat = args.take_key("heartbeat").map(str::parse).transpose()?;
     for modern in [&mut config.consumer.modern, &mut config.streams.modern, &mut config.share.modern] {
-        modern.max_size = config.max_size;
+        modern.max_size = i32::try_from(config.max_size)?;
         modern.assignment_interval_ms.value = interval.unwrap_or(modern.assignment_interval_ms.value);
         modern.heartbeat_interval_ms.value = heartbeat.unwrap_or(modern.heartbeat_interval_ms.value);
     }
-    config.share.assigns_at_once = interval.is_none();
+    config.share.is_assignment_interval_set = interval.is_some();
     config.streams.initial_rebalance_delay_ms = config.initial_rebalance_delay_ms;
-    config.streams.keeps_descriptions = number(args, "descriptions", false)?;
-    let upgrade = number(args, "upgrade", true)?;
-    let downgrade = number(args, "downgrade", true)?;
-    config.consumer.migration_policy = MigrationPolicy { upgrade, downgrade };
+    config.streams.description_plugin = number(args, "descriptions", false)?.then(String::new);
+    config.consumer.allows_upgrade = number(args, "upgrade", true)?;
+    config.consumer.allows_downgrade = number(args, "downgrade", true)?;
     Ok(())
 }
 

@@ -39,12 +39,6 @@ const CACHED_DIVISOR: usize = 8;
 /// new rate takes effect soon.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// Total size in bytes of the cleaned segments, before and after the cleaning.
-pub(super) struct CleanedSizes {
-    pub(super) before: u64,
-    pub(super) after: u64,
-}
-
 /// Reason why a cleaning ends early.
 pub(super) enum AbortReason {
     /// The broker is shutting down, or the log is moving to another directory, or it was truncated or
@@ -87,18 +81,14 @@ pub(super) struct CleanerRun<'a> {
 }
 
 impl CleanerRun<'_> {
-    /// Cleans the log. Returns `None` if the cleaning ends early.
-    pub(super) fn clean(&self) -> Result<Option<CleanedSizes>, StorageError> {
+    /// Cleans the log. Returns the size of the cleaned segments, divided by their earlier size.
+    pub(super) fn clean(&self) -> Result<f64, AbortReason> {
         let cleaned = self.try_clean();
         self.count_map(0);
-        match cleaned {
-            Ok(cleaned) => Ok(Some(cleaned)),
-            Err(AbortReason::Stopped) => Ok(None),
-            Err(AbortReason::Failed(error)) => Err(error),
-        }
+        cleaned
     }
 
-    fn try_clean(&self) -> Result<CleanedSizes, AbortReason> {
+    fn try_clean(&self) -> Result<f64, AbortReason> {
         let LogToClean { location, segments, dirty_range: DirtyRange { first_dirty, end, .. }, .. } =
             self.log;
         // A cleaning deletes records that newer ones supersede, so the newer ones must be durable first. The
@@ -141,7 +131,7 @@ impl CleanerRun<'_> {
                 "compaction removed records without a key, written before cleanup.policy was compact"
             );
         }
-        Ok(CleanedSizes { before, after })
+        Ok(after as f64 / before.max(1) as f64)
     }
 
     /// Updates this cleaning's share of the gauge `total_map_bytes` to `bytes`.
@@ -442,7 +432,10 @@ impl IoThrottle for CleanerRun<'_> {
 }
 
 fn summary_of(segment: &SealedSegment) -> SegmentSummary {
-    let base = segment.base_offset();
-    let size = segment.size();
-    SegmentSummary { base, size, first_timestamp: -1, max_timestamp: -1 }
+    SegmentSummary {
+        base: segment.base_offset(),
+        size: segment.size(),
+        first_timestamp: -1,
+        max_timestamp: -1,
+    }
 }

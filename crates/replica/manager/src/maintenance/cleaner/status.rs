@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use super::{Cleaner, run::CleanedSizes};
+use super::Cleaner;
 
 /// A retry delay above this many milliseconds means that the log is not cleaned until it is repaired or the
 /// broker restarts.
@@ -23,19 +23,6 @@ pub struct CleanerStatus {
     pub uncleanable: BTreeMap<PathBuf, (usize, u64)>,
 }
 
-/// The last cleaning of any thread.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LastCleaning {
-    duration: Duration,
-    recopy_ratio: f64,
-}
-
-impl LastCleaning {
-    pub(super) fn new(sizes: &CleanedSizes, duration: Duration) -> Self {
-        Self { duration, recopy_ratio: sizes.after as f64 / sizes.before.max(1) as f64 }
-    }
-}
-
 impl Cleaner {
     /// Returns the state of the log cleaner.
     pub(crate) fn status(&self) -> CleanerStatus {
@@ -53,8 +40,8 @@ impl Cleaner {
         CleanerStatus {
             max_dirty_ratio: state.max_ratio,
             since_last_run_ms: now.since(state.listed),
-            last_duration: state.last.duration,
-            last_recopy_ratio: state.last.recopy_ratio,
+            last_duration: state.last_duration,
+            last_recopy_ratio: state.last_recopy_ratio,
             uncleanable,
         }
     }

@@ -4,7 +4,7 @@
 //! end offset and could not join the ISR, so the leader appends an empty batch for them to fetch.
 
 use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{Effects, PartitionView};
+use ottla_replica_core::PartitionView;
 use ottla_storage_core::{BatchInfo, Origin};
 
 use crate::{DiskState, Replica};
@@ -17,19 +17,17 @@ impl Replica {
         let bytes = BatchBuilder::new(0).last_offset(0).build();
         let batch = Batch::parse(&bytes, 0).ok()?.stamp(log_end, leader_epoch);
         let batch_info = BatchInfo::from(&batch.header);
-        let wakeup = self.with_unless(DiskState::Stalled, |state| {
+        self.change_unless(DiskState::Stalled, |state, effects| {
             if state.partition.leads() != Some(leader_epoch) || state.partition.log_end() != log_end {
                 return None;
             }
             let log = state.log.as_mut()?;
             self.on_disk(|| log.append(&[batch]))?;
             state.count_appended(bytes.len());
-            let mut effects = Effects::default();
             let time = (self.clock.ticks(), self.clock.wall());
-            state.partition.on_appended(time, &batch_info, Origin::Coordinator, None, &mut effects);
-            Some(self.publish(state, &effects))
+            state.partition.on_appended(time, &batch_info, Origin::Coordinator, None, effects);
+            Some(())
         })??;
-        self.wake(wakeup);
         tracing::info!("{}: its log ended in a gap, so offset {log_end} gets an empty batch", self.name);
         Some(())
     }

@@ -177,7 +177,8 @@ impl Replica {
         let now = self.clock.ticks();
         let wall = self.clock.wall();
         let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.follows_source());
-        let (result, wakeup, bytes) = self.with_guard(|state| {
+        let mut bytes = 0;
+        let (result, wakeup) = self.with_guard(|state| {
             if !follows_leader(state, fetched.leader) || state.partition.position().log_end != fetched.offset
             {
                 // After a failed sync, the records are in the log, but the fetcher repeats its old offset so
@@ -195,32 +196,24 @@ impl Replica {
                 if state.partition.log_end() != fetched.offset || !state.partition.matches_leader() {
                     let error =
                         if state.lacks_resync_space { FollowError::DiskFull } else { FollowError::OutOfDate };
-                    return Ok((Err(error), self.publish(state, &effects), 0));
+                    return Ok((Err(error), self.publish(state, &effects)));
                 }
             }
             let written = self.write_batches(state, &parsed, fetched, &mut effects);
             // After an error, the log may still have the first batches.
             let end = state.log.as_ref().map_or(0, Log::log_end);
-            let mut bytes = 0;
             let before = state.partition.log_end();
             for (stamped, batch_info, transaction_end) in &parsed {
                 if batch_info.base_offset >= before && batch_info.last_offset < end {
                     bytes += stamped.size_in_bytes();
                     let epoch = stamped.header.partition_leader_epoch;
-                    let appended = append_time(batch_info, fetched, is_mirrored, wall);
-                    state.partition.on_replicated(
-                        appended,
-                        batch_info,
-                        epoch,
-                        *transaction_end,
-                        &mut effects,
-                    );
+                    let time = append_time(batch_info, fetched, is_mirrored, wall);
+                    state.partition.on_replicated(time, batch_info, epoch, *transaction_end, &mut effects);
                 }
             }
             state.count_appended(bytes);
             if written.is_ok() {
-                let high_watermark = fetched.high_watermark;
-                let log_start = fetched.log_start;
+                let LeaderRecords { high_watermark, log_start, .. } = *fetched;
                 state.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
                 // This may advance the log start offset, or mark lost records as recovered.
                 self.perform(state, &mut effects);
@@ -228,9 +221,9 @@ impl Replica {
             let wakeup = self.publish(state, &effects);
             let records = state.partition.log_end() - before;
             if bytes > 0 && self.sync_fetched(state, fetched, records, now).is_none() {
-                return Ok((Err(FollowError::Unsynced), wakeup, bytes));
+                return Ok((Err(FollowError::Unsynced), wakeup));
             }
-            Ok((written.map(|()| state.partition.position()), wakeup, bytes))
+            Ok((written.map(|()| state.partition.position()), wakeup))
         })?;
         self.wake(wakeup);
         self.location().dir.upkeep_schedule.record_append(bytes);
@@ -279,21 +272,14 @@ impl Replica {
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
-        let (position, wakeup) = self.with(|state| {
+        let position = self.change(|state, effects| {
             if !follows_leader(state, leader) || is_replaced() {
                 return Err(FollowError::OutOfDate);
             }
-            let mut effects = Effects::default();
-            state.partition.on(self.clock.ticks(), event, &mut effects);
-            self.perform(state, &mut effects);
-            let position = if state.lacks_resync_space {
-                Err(FollowError::DiskFull)
-            } else {
-                Ok(state.partition.position())
-            };
-            Ok((position, self.publish(state, &effects)))
-        })?;
-        self.wake(wakeup);
+            state.partition.on(self.clock.ticks(), event, effects);
+            self.perform(state, effects);
+            if state.lacks_resync_space { Err(FollowError::DiskFull) } else { Ok(state.partition.position()) }
+        });
         if self.is_offline() { Err(FollowError::Offline) } else { position }
     }
 
@@ -322,7 +308,6 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
         }
-        // `true`: followers may still append when the disk is too full for producers.
         if !self.location().dir.space().accepts_internal_appends() {
             return Err(FollowError::DiskFull);
         }

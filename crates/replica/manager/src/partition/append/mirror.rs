@@ -22,10 +22,6 @@ use ottla_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, is_old_produce
 use super::transactions::abort_markers;
 use crate::{DiskState, FrameRef, PendingAck, Replica, partition::Locked};
 
-/// Above this many uncommitted bytes, a mirror waits for the followers, which could otherwise fall out of the
-/// ISR.
-const MAX_UNCOMMITTED_BYTES: usize = 64 << 20;
-
 /// The end of a leader's log as the mirror last saw it. A change fails if the log no longer ends there.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
@@ -61,11 +57,13 @@ impl Replica {
         self.peek_unless(DiskState::Hung, |state| state.partition.mirrored_log())
     }
 
-    /// True if the followers must catch up before more batches are copied.
+    /// True if records before `offset` are not committed yet, or if the disk is stalled.
     #[must_use]
-    pub fn awaits_followers(&self) -> bool {
-        let bytes = self.peek_unless(DiskState::Stalled, |state| state.uncommitted_bytes);
-        bytes.is_none_or(|bytes| bytes > MAX_UNCOMMITTED_BYTES)
+    pub fn awaits_followers(&self, offset: Offset) -> bool {
+        self.peek_unless(DiskState::Stalled, |state| {
+            state.partition.high_watermark() < offset.min(state.partition.log_end())
+        })
+        .unwrap_or(true)
     }
 
     /// Appends validated batches from the source unchanged. If `start` is set, first replaces the log by an
@@ -80,7 +78,6 @@ impl Replica {
         batches: &[Batch],
         frame: &FrameRef,
     ) -> Result<(), MirrorWriteError> {
-        // `false`: a mirror has the same disk space limit as producers.
         if !self.location().dir.space().accepts_producer_appends() {
             return Err(MirrorWriteError::Disk);
         }
@@ -105,8 +102,8 @@ impl Replica {
         // The caller repeats this periodically, so a failure needs no report.
         let _ = self.change_mirrored_log(&mut |state, effects| {
             if state.partition.leads_mirror() {
-                effects.advance_log_start = Some(start.min(state.partition.high_watermark()));
-                self.perform(state, effects);
+                let to = start.min(state.partition.high_watermark());
+                self.advance_log_start(state, effects, to);
             }
             Ok(())
         });
@@ -232,14 +229,7 @@ impl Replica {
         if self.is_offline() {
             return Err(MirrorWriteError::Disk);
         }
-        let changed = self.with_guard_unless(DiskState::Hung, |state| {
-            let mut effects = Effects::default();
-            let result = change(state, &mut effects);
-            (result, self.publish(state, &effects))
-        });
-        let (result, wakeup) = changed.ok_or(MirrorWriteError::Disk)?;
-        self.wake(wakeup);
-        result
+        self.change_unless(DiskState::Hung, change).ok_or(MirrorWriteError::Disk)?
     }
 
     /// Writes the batches unchanged, and reports those that reached the log to the core.
@@ -270,13 +260,8 @@ impl Replica {
             let outcome = if header.is_control() { TransactionEnd::of(batch) } else { None };
             let epoch = header.partition_leader_epoch;
             let batch_info = BatchInfo::from(header);
-            state.partition.on_mirrored_append(
-                (now, batch_info.assumed_append_time(wall)),
-                &batch_info,
-                epoch,
-                outcome,
-                effects,
-            );
+            let time = (now, batch_info.assumed_append_time(wall));
+            state.partition.on_mirrored_append(time, &batch_info, epoch, outcome, effects);
             bytes += batch.bytes.len();
         }
         state.count_appended(bytes);

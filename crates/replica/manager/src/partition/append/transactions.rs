@@ -94,7 +94,7 @@ impl Replica {
     ) -> Result<PendingAck, ErrorCode> {
         let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
         let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
-        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
+        let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None, None);
         match appended {
             Ok(appended) => Ok(appended.pending_ack),
             // A mirrored partition without an open transaction of this producer needs no marker, and after an

@@ -106,12 +106,10 @@ impl PendingLeader {
     /// longer pending, or if the disk fails.
     #[must_use]
     pub fn advance_start(&self, to: Offset) -> bool {
-        let changed = self.change_if_pending(|state, effects| {
-            effects.advance_log_start = Some(to);
-            self.replica.perform(state, effects);
-            (state.partition.log_start() >= to).then_some(())
-        });
-        changed.is_some() && self.replica.sync_log_start()
+        let advance = |state: &mut ReplicaState, effects: &mut Effects| {
+            self.replica.advance_log_start(state, effects, to).then_some(())
+        };
+        self.change_if_pending(advance).is_some() && self.replica.sync_log_start()
     }
 
     /// Prepends the remote prefix `prefix` and the placeholder batches from [`placeholder_batches`] to the
@@ -146,14 +144,10 @@ impl PendingLeader {
         &self,
         change: impl FnOnce(&mut ReplicaState, &mut Effects) -> Option<()>,
     ) -> Option<()> {
-        let (result, wakeup) = self.replica.with_unless(DiskState::Stalled, |state| {
-            let mut effects = Effects::default();
+        self.replica.change_unless(DiskState::Stalled, |state, effects| {
             let is_still_pending = state.partition.pending_leader_epoch() == Some(self.leader_epoch);
-            let result = if is_still_pending { change(state, &mut effects) } else { None };
-            (result, self.replica.publish(state, &effects))
-        })?;
-        self.replica.wake(wakeup);
-        result
+            if is_still_pending { change(state, effects) } else { None }
+        })?
     }
 
     /// Aborts the transactions that are open at the end of the remote prefix. Their real markers were lost

@@ -95,16 +95,12 @@ impl Replica {
     /// the list of aborted transactions may be incomplete because of a corrupt batch.
     #[must_use]
     pub fn prepare_upload(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
-        let sealed = self
-            .location()
-            .reader
-            .sealed_segments(base + 1)
-            .pop()
-            .filter(|segment| segment.base_offset() == base)?;
+        let reader = Arc::clone(&self.location().reader);
+        let sealed =
+            reader.sealed_segments(base + 1).pop().filter(|segment| segment.base_offset() == base)?;
         let offsets = base..sealed.end();
         // Otherwise a power failure could leave the log behind the bucket, and the partition would then need
         // object storage to find its end.
-        let reader = Arc::clone(&self.location().reader);
         reader.sync_up_to(offsets.end).inspect_err(|error| self.handle_storage_error(error)).ok()?;
         self.with(|state| {
             if !leads(state, epoch)
@@ -116,15 +112,9 @@ impl Replica {
                 return None;
             }
             let aborted = self.aborted_in(state, offsets.clone())?;
-            let end = SegmentEndState::of(
-                state.partition.epochs(),
-                state.partition.producers(),
-                offsets.end,
-                aborted,
-            );
-            let size = sealed.size();
-            let replica = Arc::clone(self);
-            Some(SegmentUpload { offsets, size, end, replica, sealed })
+            let partition = &state.partition;
+            let end = SegmentEndState::of(partition.epochs(), partition.producers(), offsets.end, aborted);
+            Some(SegmentUpload { offsets, size: sealed.size(), end, replica: Arc::clone(self), sealed })
         })
     }
 
@@ -150,11 +140,8 @@ impl Replica {
         if self.is_offline() {
             return false;
         }
-        let advance =
-            |state: &mut ReplicaState| leads(state, epoch).then(|| self.advance_log_start(state, to));
-        let Some(wakeup) = self.with(advance) else { return false };
-        self.wake(wakeup);
-        self.view().log_start >= to && self.sync_log_start()
+        self.change(|state, effects| leads(state, epoch) && self.advance_log_start(state, effects, to))
+            && self.sync_log_start()
     }
 }
 

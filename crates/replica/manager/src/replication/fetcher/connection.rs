@@ -10,27 +10,22 @@ use ottla_codec::messages::{
 use ottla_net::peer::{Connections, Peer, PeerError, PeerId};
 use ottla_types::NodeId;
 
-/// Reason why a request to a leader failed, for the log.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct LeaderRequestError(pub String);
-
 /// A connection to a broker. It opens with the first request.
 pub trait LeaderConnection: Send + Sync + 'static {
     /// Sends Fetch, version 16 (Kafka 3.7) to 18. The records of the response are slices of its frame.
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LeaderRequestError>>;
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, PeerError>>;
 
     /// Sends ListOffsets, version 4 to 11.
     fn list_offsets(
         &self,
         request: ListOffsetsRequest,
-    ) -> BoxFuture<'_, Result<ListOffsetsResponse, LeaderRequestError>>;
+    ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>>;
 
     /// Sends OffsetForLeaderEpoch, version 3 or 4.
     fn end_of_epoch(
         &self,
         request: OffsetForLeaderEpochRequest,
-    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, LeaderRequestError>>;
+    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, PeerError>>;
 
     /// Closes the connection, so that the current request fails. The next request opens another connection.
     fn close(&self);
@@ -48,28 +43,22 @@ impl LeaderConnector for Connections<NodeId> {
     }
 }
 
-impl From<PeerError> for LeaderRequestError {
-    fn from(error: PeerError) -> Self {
-        Self(error.to_string())
-    }
-}
-
 impl LeaderConnection for Peer {
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LeaderRequestError>> {
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, PeerError>> {
         Box::pin(async move { Ok(self.request(16..=18, |_| request).await?.1) })
     }
 
     fn list_offsets(
         &self,
         request: ListOffsetsRequest,
-    ) -> BoxFuture<'_, Result<ListOffsetsResponse, LeaderRequestError>> {
+    ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
         Box::pin(async move { Ok(self.request(4..=11, |_| request).await?.1) })
     }
 
     fn end_of_epoch(
         &self,
         request: OffsetForLeaderEpochRequest,
-    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, LeaderRequestError>> {
+    ) -> BoxFuture<'_, Result<OffsetForLeaderEpochResponse, PeerError>> {
         Box::pin(async move { Ok(self.request(3..=4, |_| request).await?.1) })
     }
 

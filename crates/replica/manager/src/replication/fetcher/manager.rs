@@ -9,9 +9,7 @@ use std::{
 use ottla_config::MemoryPool;
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
-use ottla_types::{
-    LeaderEpoch, Millis, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash,
-};
+use ottla_types::{Millis, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -30,20 +28,6 @@ pub struct ReplicationContext {
     pub controller: Arc<dyn ControllerClient>,
     /// Runs the tasks.
     pub runtime: Handle,
-}
-
-/// The leader that a replica follows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FollowedLeader {
-    /// The leader; [`NO_LEADER`] if there is none, or if this broker leads.
-    pub(crate) leader: NodeId,
-    /// The leader's epoch.
-    pub(crate) leader_epoch: LeaderEpoch,
-}
-
-impl FollowedLeader {
-    /// The replica follows no leader.
-    pub(crate) const NONE: Self = Self { leader: NO_LEADER, leader_epoch: -1 };
 }
 
 /// Address and epoch of a broker. If either changes, the connections to that broker are replaced.
@@ -99,23 +83,9 @@ impl FetcherManager {
             return;
         }
         self.fetchers.lock().per_leader = self.registry.config().replica_fetch.fetchers;
-        self.follow_leaders(self.follower_replicas(|_| true));
-    }
-
-    /// Returns the replicas that do not lead and that `is_selected` picks, with their leaders.
-    fn follower_replicas(
-        &self,
-        is_selected: impl Fn(&Replica) -> bool,
-    ) -> Vec<(Arc<Replica>, FollowedLeader)> {
-        let mut followers = Vec::new();
-        self.registry.each(|replica| {
-            let view = replica.view();
-            if !view.is_leader && !view.is_pending_leader && is_selected(replica) {
-                let following = FollowedLeader { leader: view.leader, leader_epoch: view.leader_epoch };
-                followers.push((Arc::clone(replica), following));
-            }
-        });
-        followers
+        let mut all = Vec::new();
+        self.registry.each(|replica| all.push(replica.id()));
+        self.follow_leaders(all);
     }
 
     /// Reconnects to brokers that changed in the image.
@@ -125,9 +95,7 @@ impl FetcherManager {
         let endpoints = image.brokers.values().filter_map(|broker| {
             let endpoint = broker.listener(listener)?;
             let host = Arc::clone(&endpoint.host);
-            let port = endpoint.port;
-            let epoch = broker.epoch;
-            Some((broker.id, Endpoint { host, port, epoch }))
+            Some((broker.id, Endpoint { host, port: endpoint.port, epoch: broker.epoch }))
         });
         let endpoints: HashMap<_, _> = endpoints.collect();
         let mut fetchers = self.fetchers.lock();
@@ -140,16 +108,15 @@ impl FetcherManager {
     }
 
     fn connect(&self, fetcher: &FetcherDriver, endpoint: Option<&Endpoint>) {
-        let open_connection = |context: &ReplicationContext, endpoint: &Endpoint| {
-            context.connector.new_connection(fetcher.leader, &endpoint.host, endpoint.port)
+        let open = |(context, at): (&ReplicationContext, &Endpoint)| {
+            context.connector.new_connection(fetcher.leader, &at.host, at.port)
         };
-        fetcher.set_connection(
-            self.context.get().zip(endpoint).map(|(context, endpoint)| open_connection(context, endpoint)),
-        );
+        fetcher.set_connection(self.context.get().zip(endpoint).map(open));
     }
 
-    /// Moves replicas to the fetchers of their new leaders.
-    pub(crate) fn follow_leaders(&self, changes: Vec<(Arc<Replica>, FollowedLeader)>) {
+    /// Moves partitions to the fetchers of their current leaders. Call it once the registry shows the new
+    /// roles of their replicas, and no longer has the removed ones.
+    pub(crate) fn follow_leaders(&self, changes: Vec<TopicPartitionId>) {
         let Some(context) = self.context.get() else { return };
         if changes.is_empty() {
             return;
@@ -160,8 +127,7 @@ impl FetcherManager {
             return;
         }
         let mut touched: HashMap<FetcherId, Arc<FetcherDriver>> = HashMap::new();
-        for (replica, following) in changes {
-            let key = replica.id();
+        for key in changes {
             // Remove the partition from its previous fetcher.
             if let Some(id) = fetchers.assigned.remove(&key)
                 && let Some(fetcher) = fetchers.drivers.get(&id)
@@ -169,11 +135,13 @@ impl FetcherManager {
                 fetcher.core.lock().remove(&key);
                 touched.insert(id, Arc::clone(fetcher));
             }
-            if following.leader == NO_LEADER || replica.is_offline() {
+            let Some(replica) = self.registry.by_id(key) else { continue };
+            let view = replica.view();
+            if [NO_LEADER, self.registry.node].contains(&view.leader) || replica.is_offline() {
                 continue;
             }
             // Assign it to a fetcher of the new leader, and start that fetcher if it does not exist yet.
-            let id = (following.leader, fetcher_number(&replica.name, fetchers.per_leader));
+            let id = (view.leader, fetcher_number(&replica.name, fetchers.per_leader));
             let count = fetchers.drivers.len();
             let fetcher = fetchers.drivers.entry(id).or_insert_with(|| {
                 self.memory.set_fetchers(count + 1);
@@ -184,7 +152,7 @@ impl FetcherManager {
                 fetcher.start(&context.runtime);
                 fetcher
             });
-            fetcher.core.lock().assign(key, following.leader_epoch, replica.position());
+            fetcher.core.lock().assign(key, view.leader_epoch, replica.position());
             touched.insert(id, Arc::clone(fetcher));
             fetchers.assigned.insert(key, id);
         }
@@ -232,19 +200,16 @@ impl FetcherManager {
 
     /// Changes the number of fetchers per leader. Partitions move to their new fetchers.
     pub(crate) fn set_fetchers(&self, per_leader: u32) {
-        let assigned = {
-            let mut fetchers = self.fetchers.lock();
-            if fetchers.per_leader == per_leader || self.context.get().is_none() {
-                return;
-            }
-            fetchers.per_leader = per_leader;
-            fetchers.assigned.clone()
-        };
-        let changes_fetcher = |replica: &Replica| {
-            let number = fetcher_number(&replica.name, per_leader);
-            assigned.get(&replica.id()).is_some_and(|(_, before)| *before != number)
-        };
-        let moved = self.follower_replicas(changes_fetcher);
+        let mut fetchers = self.fetchers.lock();
+        if std::mem::replace(&mut fetchers.per_leader, per_leader) == per_leader
+            || self.context.get().is_none()
+        {
+            return;
+        }
+        let number = |key| self.registry.by_id(key).map(|replica| fetcher_number(&replica.name, per_leader));
+        let moved = fetchers.assigned.iter().filter(|(key, (_, before))| number(**key) != Some(*before));
+        let moved: Vec<_> = moved.map(|(key, _)| *key).collect();
+        drop(fetchers);
         tracing::info!(
             "num.replica.fetchers is now {per_leader}; {} partitions move to other fetchers",
             moved.len()

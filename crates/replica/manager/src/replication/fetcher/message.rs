@@ -34,15 +34,10 @@ pub(super) fn fetch(registry: &ReplicaRegistry, broker_epoch: i64, request: &Ses
             }
         }
     }
-    let mut forgotten: Vec<ForgottenTopic> = Vec::new();
-    for key in &request.forgotten {
-        match forgotten.last_mut() {
-            Some(topic) if topic.topic_id == key.topic.0 => topic.partitions.push(key.partition),
-            _ => forgotten.push(
-                ForgottenTopic::default().with_topic_id(key.topic.0).with_partitions(vec![key.partition]),
-            ),
-        }
-    }
+    let forgotten = request.forgotten.chunk_by(|a, b| a.topic == b.topic).map(|keys| {
+        let partitions = keys.iter().map(|key| key.partition).collect();
+        ForgottenTopic::default().with_topic_id(keys[0].topic.0).with_partitions(partitions)
+    });
     let state =
         ReplicaState::default().with_replica_id(BrokerId(registry.node)).with_replica_epoch(broker_epoch);
     FetchRequest::default()
@@ -53,7 +48,7 @@ pub(super) fn fetch(registry: &ReplicaRegistry, broker_epoch: i64, request: &Ses
         .with_session_id(request.session_id)
         .with_session_epoch(request.session_epoch)
         .with_topics(topics)
-        .with_forgotten_topics_data(forgotten)
+        .with_forgotten_topics_data(forgotten.collect())
 }
 
 /// One partition of a Fetch response.
@@ -73,11 +68,8 @@ pub(super) fn sizes(response: &FetchResponse) -> Vec<(TopicPartitionId, usize)> 
         topic.partitions.iter().filter_map(|partition| {
             let key =
                 TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
-            partition
-                .records
-                .as_ref()
-                .filter(|records| !records.is_empty())
-                .map(|records| (key, records.len()))
+            let bytes = partition.records.as_ref()?.len();
+            (bytes > 0).then_some((key, bytes))
         })
     });
     sizes.collect()
@@ -116,22 +108,17 @@ pub(super) fn list_offsets(
     node: NodeId,
     partitions: &[(&TopicPartition, LeaderEpoch, i64)],
 ) -> ListOffsetsRequest {
-    let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for (name, leader_epoch, timestamp) in partitions {
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(name.partition)
-            .with_current_leader_epoch(*leader_epoch)
-            .with_timestamp(*timestamp);
-        match topics.last_mut() {
-            Some(topic) if **topic.name == *name.topic => topic.partitions.push(partition),
-            _ => topics.push(
-                ListOffsetsTopic::default()
-                    .with_name(TopicName(name.topic.to_string().into()))
-                    .with_partitions(vec![partition]),
-            ),
-        }
-    }
-    ListOffsetsRequest::default().with_replica_id(BrokerId(node)).with_topics(topics)
+    let topics = partitions.chunk_by(|(a, ..), (b, ..)| a.topic == b.topic).map(|queries| {
+        let partitions = queries.iter().map(|(name, leader_epoch, timestamp)| {
+            ListOffsetsPartition::default()
+                .with_partition_index(name.partition)
+                .with_current_leader_epoch(*leader_epoch)
+                .with_timestamp(*timestamp)
+        });
+        let name = TopicName(queries[0].0.topic.to_string().into());
+        ListOffsetsTopic::default().with_name(name).with_partitions(partitions.collect())
+    });
+    ListOffsetsRequest::default().with_replica_id(BrokerId(node)).with_topics(topics.collect())
 }
 
 /// Reads a partition's offset and its epoch from a ListOffsets response. `None` if the leader has found none.

@@ -34,9 +34,10 @@ use std::sync::{
 
 use ottla_codec::messages::{FetchRequest, FetchResponse};
 use ottla_config::{AcksAllFsync, BrokerConfig};
+use ottla_net::peer::PeerError;
 use ottla_replica_core::{
     Event,
-    fetcher::{FetchLimits, FetcherCore, ResponseAction, Step},
+    fetcher::{FetchLimits, FetcherCore, Step},
 };
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId, millis};
 use parking_lot::Mutex;
@@ -44,7 +45,7 @@ use tokio::{runtime::Handle, sync::Notify};
 
 use self::appenders::{Append, Appenders};
 use super::{
-    connection::{LeaderConnection, LeaderRequestError},
+    connection::LeaderConnection,
     memory::{FetcherMemory, ResponseBuffer},
     message::{self, FetchedPartition},
     takeover::{Replaced, TaskDiskUse},
@@ -232,7 +233,7 @@ impl FetcherDriver {
                 drop(tokio::time::timeout(millis(SYNC_CHECK_MS), pending_ack.done()).await);
             }
             if pending_ack.ready() != Some(ErrorCode::NONE) {
-                self.core.lock().sync_failed(key, self.clock.ticks());
+                self.core.lock().pause(key, false, self.clock.ticks());
             }
         }
     }
@@ -244,7 +245,7 @@ impl FetcherDriver {
         connection: &dyn LeaderConnection,
         request: FetchRequest,
     ) -> Result<(), Replaced> {
-        let response = self.await_response(connection, connection.fetch(request)).await;
+        let response = self.await_response(connection, request).await;
         let now = self.clock.ticks();
         match response {
             None => self.core.lock().on_interrupted(now),
@@ -257,14 +258,14 @@ impl FetcherDriver {
         Ok(())
     }
 
-    /// Waits for a response. Returns `None` and closes the connection if the fetcher has stopped, or if
+    /// Sends a Fetch. Returns `None` and closes the connection if the fetcher has stopped, or if
     /// another partition must be added to the request and should not wait for the long poll to end.
-    async fn await_response<T>(
+    async fn await_response(
         &self,
         connection: &dyn LeaderConnection,
-        response: impl Future<Output = Result<T, LeaderRequestError>>,
-    ) -> Option<Result<T, LeaderRequestError>> {
-        let mut response = std::pin::pin!(response);
+        request: FetchRequest,
+    ) -> Option<Result<FetchResponse, PeerError>> {
+        let mut response = connection.fetch(request);
         loop {
             let now = self.clock.ticks();
             // Interruptions are rate-limited, so the core also says when the next one is allowed.
@@ -272,9 +273,7 @@ impl FetcherDriver {
                 let mut core = self.core.lock();
                 (core.interrupt_at(now), core.wants_interrupt())
             };
-            if self.is_stopped()
-                || (wants_interrupt && interrupt_at.is_some_and(|interrupt_at| interrupt_at <= now))
-            {
+            if self.is_stopped() || (wants_interrupt && interrupt_at.is_some_and(|at| at <= now)) {
                 connection.close();
                 return None;
             }
@@ -358,11 +357,11 @@ impl FetcherDriver {
         now: Millis,
     ) -> Option<Append> {
         let key = fetched.key;
-        let action = self.core.lock().check(&key, fetched.error, now);
+        let sent = self.core.lock().check(&key, fetched.error, now);
         if fetched.error != ErrorCode::NONE {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
-        let ResponseAction::Apply(sent) = action else { return None };
+        let sent = sent?;
         let replica = registry.by_id(key)?;
         if !fetched.records.is_empty() && is_throttled(registry, &replica) {
             self.throttles.follower.record(now, fetched.records.len());

@@ -26,11 +26,11 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::{Image, MetadataEntry, Partition, ResourceType, directory, partition_record};
-use ottla_net::FramePart;
+use ottla_net::{FramePart, peer::PeerError};
 use ottla_replica_manager::{
     ControllerClient, FetchIsolation, FetchPosition, FollowerFetch, Isolation, LeaderConnection,
-    LeaderConnector, LeaderRequestError, LongPoll, OffsetQuery, ReadRequest, Replica, ReplicaManager,
-    ReplicaOptions, ReplicationContext,
+    LeaderConnector, LongPoll, OffsetQuery, ReadRequest, Replica, ReplicaManager, ReplicaOptions,
+    ReplicationContext,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId, SystemClock, TopicId, TopicPartitionId};
@@ -526,12 +526,12 @@ struct Link {
     last: Mutex<Option<FetchResponse>>,
 }
 
-fn lost(why: &str) -> LeaderRequestError {
-    LeaderRequestError(why.to_owned())
+fn lost(why: &str) -> PeerError {
+    PeerError::Connect(std::io::Error::other(why.to_owned()))
 }
 
 impl Link {
-    fn reach(&self) -> Result<(Arc<Cluster>, Arc<ReplicaManager>), LeaderRequestError> {
+    fn reach(&self) -> Result<(Arc<Cluster>, Arc<ReplicaManager>), PeerError> {
         let cluster = self.cluster.upgrade().ok_or_else(|| lost("the test is over"))?;
         if cluster.cut.lock().contains(&(self.from, self.to)) {
             return Err(lost("cut off"));
@@ -551,7 +551,7 @@ impl Link {
         }
     }
 
-    async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, LeaderRequestError> {
+    async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, PeerError> {
         self.count(&request);
         // Imitates the rotation of a fetch session: partitions that have received the fewest records come
         // first.
@@ -685,7 +685,7 @@ fn serve(
 }
 
 impl LeaderConnection for Link {
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LeaderRequestError>> {
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, PeerError>> {
         Box::pin(async move {
             tokio::select! {
                 answer = self.answer(request) => answer,
@@ -697,7 +697,7 @@ impl LeaderConnection for Link {
     fn list_offsets(
         &self,
         request: ListOffsetsRequest,
-    ) -> BoxFuture<'_, Result<ListOffsetsResponse, LeaderRequestError>> {
+    ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
         Box::pin(async move {
             let (_, broker) = self.reach()?;
             let mut topics = Vec::new();
@@ -730,7 +730,7 @@ impl LeaderConnection for Link {
     fn end_of_epoch(
         &self,
         _: ottla_codec::messages::OffsetForLeaderEpochRequest,
-    ) -> BoxFuture<'_, Result<ottla_codec::messages::OffsetForLeaderEpochResponse, LeaderRequestError>> {
+    ) -> BoxFuture<'_, Result<ottla_codec::messages::OffsetForLeaderEpochResponse, PeerError>> {
         panic!("only followers of tiered partitions ask for the end of an epoch")
     }
 

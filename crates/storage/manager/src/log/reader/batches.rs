@@ -6,9 +6,8 @@ use ottla_records::Batch;
 use ottla_types::Offset;
 
 use crate::{
-    error::{Operation, ReadError, StorageError},
+    error::{ReadError, StorageError},
     log::reader::{LogReader, slice::SliceChunk},
-    segment::scan,
 };
 
 impl LogReader {
@@ -44,9 +43,7 @@ impl Batches {
             match part {
                 SliceChunk::Memory(memory) => bytes.extend_from_slice(memory),
                 SliceChunk::File { file, offset, len } => {
-                    let range = scan::read_range(file, *offset, *len)
-                        .map_err(StorageError::io(Operation::Read, self.reader.path()))?;
-                    bytes.extend_from_slice(&range);
+                    bytes.extend_from_slice(&self.reader.bytes(file, *offset, *len)?);
                 }
             }
         }
@@ -70,7 +67,7 @@ impl Iterator for Batches {
                     let path = self.reader.segment_path(state.segments[state.segment_of(self.next)].base);
                     let what = "a batch cannot be parsed: check the disk for errors";
                     self.ready = ottla_records::batches(bytes::Bytes::new());
-                    return Some(Err(crate::error::StorageError::Segment { path, position: 0, what }.into()));
+                    return Some(Err(StorageError::Segment { path, position: 0, what }.into()));
                 }
                 None => match self.refill() {
                     Ok(true) => {}

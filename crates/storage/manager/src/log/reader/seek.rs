@@ -112,13 +112,7 @@ impl LogReader {
             let Some(location) = self.locate(offset)? else { return Ok(None) };
             self.walk(&location.view, (location.position, offset), |_, _, header| Ok(Some(header)))
         };
-        loop {
-            let generation = self.state.read().file_generation;
-            let result = find();
-            if self.state.read().file_generation == generation {
-                return result;
-            }
-        }
+        self.retry_if_files_change(find)
     }
 
     /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`, or if unsent

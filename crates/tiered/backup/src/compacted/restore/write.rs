@@ -64,7 +64,7 @@ fn append(log: &mut Log, batches: &[StampedBatch], log_start: Offset) -> Result<
     if log.log_end() < start {
         log.truncate_fully_and_start_at(start)?;
     }
-    if batches.is_empty() { Ok(()) } else { log.append(batches).map(drop) }
+    log.append(batches)
 }
 
 /// Returns an empty batch that extends the log to the end of a chunk. Compaction leaves the same kind of

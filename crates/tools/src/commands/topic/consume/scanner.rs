@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use anyhow::{Result, ensure};
-use ottla_client::{CallError as _, Client, Consumer, FetchOptions, OffsetSpec, Topic};
+use ottla_client::{Client, Consumer, FetchOptions, OffsetSpec, Topic};
 use ottla_record_text::{DecodedJson, RecordFilter};
 use ottla_records::RecordView;
 use ottla_types::TopicPartition;

@@ -45,7 +45,7 @@ impl DeliveryReport {
     /// Prints the number of records or, after an error, the outcome of each line.
     pub(super) fn print(mut self, topic: &str, error: Option<&anyhow::Error>, output: &mut Output) {
         let error = error.map(|error| format!("{error:#}").replace(char::is_control, " "));
-        let mut object = json!({ "topic": topic, "records": self.written });
+        let mut object = json!({ "topic": topic, "record_count": self.written });
         let mut text = String::new();
         if let Some(error) = &error {
             self.extend(Delivery::NotWritten, None);

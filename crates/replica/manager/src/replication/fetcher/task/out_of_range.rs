@@ -15,6 +15,7 @@
 use std::{sync::Arc, task::Poll};
 
 use ottla_codec::messages::ListOffsetsResponse;
+use ottla_net::peer::PeerError;
 use ottla_replica_core::{Event, fetcher::LogPosition};
 use ottla_storage_core::RemotePrefix;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, TopicPartitionId};
@@ -24,7 +25,7 @@ use crate::{
     Replica,
     partition::append::follower::{FollowError, LeaderRef},
     replication::fetcher::{
-        connection::{LeaderConnection, LeaderRequestError},
+        connection::LeaderConnection,
         message,
         takeover::{Replaced, TaskDiskUse},
         truncation::{self, Correction},
@@ -129,12 +130,8 @@ impl FetcherDriver {
             let is_empty = view.log_start == view.log_end;
             let skips_uploaded = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
             let may_be_remote = is_tiered || replica.remote().is_some();
-            partitions.push(OutOfRangePartition {
-                name: replica.name.clone(),
-                leader_epoch,
-                may_be_remote,
-                skips_uploaded,
-            });
+            let name = replica.name.clone();
+            partitions.push(OutOfRangePartition { name, leader_epoch, may_be_remote, skips_uploaded });
         }
         Some((registry.node, partitions))
     }
@@ -146,7 +143,7 @@ async fn request_ranges(
     connection: &dyn LeaderConnection,
     node: NodeId,
     partitions: &[OutOfRangePartition],
-) -> Result<Vec<Option<LeaderOffsets>>, LeaderRequestError> {
+) -> Result<Vec<Option<LeaderOffsets>>, PeerError> {
     // Sends one ListOffsets request, for the partitions for which `timestamp` returns a value.
     let list_offsets = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
         let queries: Vec<_> = partitions
@@ -202,7 +199,7 @@ async fn epoch_before(
     partition: &OutOfRangePartition,
     offset: Offset,
     epoch: LeaderEpoch,
-) -> Result<Option<LeaderEpoch>, LeaderRequestError> {
+) -> Result<Option<LeaderEpoch>, PeerError> {
     if epoch <= 0 {
         return Ok((epoch == 0).then_some(0));
     }

@@ -1,0 +1,142 @@
+"""Several controllers go from Kafka to Ottla and back under load, only by a change of the program (ADR 0092)."""
+
+import os
+import shutil
+import signal
+import subprocess
+import time
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from harness import settings
+from harness.checks import takeover
+from harness.clients.load import Load, Plan
+from harness.nodes import kafka3, view
+from harness.nodes.cluster import Cluster, Node
+from harness.nodes.mixed import TOPIC, judge
+from harness.topics import GROUP, make_topic
+from harness.waiting import until
+
+pytestmark = [pytest.mark.only("ottla", reason="Ottla and Kafka take turns"), pytest.mark.timeout(1800)]
+NEWEST = settings.KAFKA_BROKER_VERSION
+#: Kubernetes kills a pod this many seconds after it has asked it to stop.
+GRACE = 30
+
+
+def explore(*values):
+    return pytest.param(*values, marks=pytest.mark.explore)
+
+
+@contextmanager
+def loaded(new_cluster, tmp_path, layout: str, version: str, quorum: str, config: dict | None = None):
+    """Yields a cluster of Kafka, its contents and a running load. Judges the load's history at the end."""
+    version = version if version == NEWEST else kafka3.installed(version)
+    cluster = new_cluster(layout, kind="kafka", version=version, quorum=quorum, overrides=takeover.PROPERTIES)
+    contents = takeover.Contents(cluster, has_outdated=version != NEWEST)
+    cluster.start()
+    contents.turn()
+    make_topic(cluster, TOPIC, 3, copies=len(cluster.brokers))
+    load = Load(Plan(cluster.bootstrap, TOPIC, 3, str(tmp_path / "load.log"), group=GROUP, rate=5, config=config))
+    try:
+        until("the load", load.begun)
+        yield cluster, contents, load
+        judge(cluster, load, 3)
+    finally:
+        load.process.kill()
+
+
+def stop_together(nodes: list[Node]) -> None:
+    """Without a quorum, Kafka's last node waits for five minutes, so it is killed. Ottla must stop by itself."""
+    for node in nodes:
+        os.kill(node.pid, signal.SIGTERM)
+    deadline = time.monotonic() + GRACE
+    for node in nodes:
+        if node.target == "ottla":
+            assert node.process.wait(settings.PATIENCE) == 0, node.tail()
+        with suppress(subprocess.TimeoutExpired):
+            node.process.wait(max(deadline - time.monotonic(), 0))
+        node.kill()
+
+
+def start_as(cluster: Cluster, nodes: list[Node], kind: str) -> None:
+    for node in nodes:
+        node.become(kind, node.version).begin()
+    for node in cluster.controllers + nodes:
+        node.wait_started(3 * settings.PATIENCE)
+
+    def has_caught_up() -> bool:
+        seen = view.newest_quorum(cluster)
+        return seen is not None and [end >= seen.high_watermark > 0 for end in seen.voters.values()] == [True] * 3
+
+    until("three voters that have caught up", has_caught_up, 2 * settings.PATIENCE)
+
+
+def until_served(load: Load) -> None:
+    """Waits for a further write, read and commit of each partition."""
+    position = load.log.stat().st_size
+    until("writes, reads and commits", lambda: not load.idle_since(position), 2 * settings.PATIENCE)
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "version, quorum",
+    [(NEWEST, "dynamic"), (kafka3.NEWEST, "static"), explore(kafka3.OLDEST, "static"), explore(NEWEST, "static")],
+)
+def test_three_nodes_switch_and_go_back(new_cluster, tmp_path, version, quorum):
+    """Each producer has one batch in flight. After a restart of all its brokers, Kafka remembers only a producer's
+    last batch, so it refuses the retry of an earlier one, which is fatal for librdkafka."""
+    with loaded(new_cluster, tmp_path, "3", version, quorum, {"max.in.flight": "1"}) as (cluster, contents, load):
+        levels = kafka3.features(cluster.nodes[1])
+        for kind in ("ottla", "kafka"):
+            stop_together(cluster.controllers)
+            start_as(cluster, cluster.controllers, kind)
+            until_served(load)
+            contents.turn()
+            assert kafka3.features(cluster.nodes[1]) == levels
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.parametrize("version, quorum", [(NEWEST, "static"), explore(kafka3.NEWEST, "dynamic")])
+def test_clients_go_on_while_separate_controllers_switch(new_cluster, tmp_path, version, quorum):
+    """The controllers are killed, and one changes before the others, as under an operator."""
+    with loaded(new_cluster, tmp_path, "3+2", version, quorum) as (cluster, contents, load):
+        first, *others = cluster.controllers
+        for kind in ("ottla", "kafka"):
+            first.kill()
+            first.become(kind, version).begin()
+            if kind == "ottla":
+                until("the advice", lambda: "These controllers run Kafka" in first.log)
+            # The other two go on without the first, whose log is then behind.
+            until("an active controller", lambda: view.active_controller(cluster) not in (None, first.number))
+            make_topic(cluster, f"before-{kind}", 1, copies=2)
+            for node in others:
+                node.kill()
+            until_served(load)
+            start_as(cluster, others, kind)
+            for node in cluster.brokers:
+                node.terminate()
+                node.become(kind, version).start()
+                view.until_whole(cluster, TOPIC, 3)
+            view.until_whole(cluster, f"before-{kind}", 1)
+            until_served(load)
+            contents.turn()
+
+
+@pytest.mark.parametrize("quorum", ["static", pytest.param("dynamic", marks=pytest.mark.long)])
+def test_adopts_the_latest_log_when_no_voter_has_a_store(new_cluster, quorum):
+    """Kafka leaves the directories in this state, too."""
+    cluster = new_cluster("3", quorum=quorum).start()
+    make_topic(cluster, "first", 1)
+    cluster.nodes[3].terminate()
+    make_topic(cluster, "missed", 1, copies=2)
+    for node in cluster.controllers:
+        node.kill()
+    for node in cluster.controllers:
+        shutil.rmtree(node.data / "__cluster_metadata-2147483647")
+    cluster.start()
+    assert ["It adopts that log" in node.log for node in cluster.controllers] in ([1, 0, 0], [0, 1, 0])
+    view.until_whole(cluster, "first", 1)
+    view.until_whole(cluster, "missed", 1)
