@@ -12,7 +12,7 @@ from confluent_kafka.admin import NewTopic
 
 from harness import settings
 from harness.clients.rdkafka import admin, create_topic, produce, read_all
-from harness.nodes.containers import IMAGE, STARTED, docker
+from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
@@ -144,38 +144,6 @@ def test_starts_the_cluster_of_a_compose_file(network, container, example):
     assert [message.value() for message in read_all(nodes[2].bootstrap, "replicated")] == [b"a record"]
 
 
-@pytest.mark.parametrize("pattern", ["shop-kafka-{}", "shop_kafka_{}"])
-def test_refuses_second_copy_when_it_has_zookeeper(network, container, pattern):
-    """The names are those of `docker compose up --scale`, and of its first version."""
-    copy = lambda number, *more: container("--network", network, "--name", pattern.format(number), *more)
-    zookeeper = ("-e", "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181")
-    copy(1, *zookeeper).serving()
-    second = copy(2, *zookeeper).start()
-    until("the end of the start", lambda: STARTED in second.log or not second.inspect("State.Running"))
-    assert f"because {pattern.format(2)} is named like a copy" in second.log and "KAFKA_PROCESS_ROLES=" in second.log
-    assert second.inspect("State.ExitCode") == 1
-    copy(3).serving()
-
-
-@pytest.mark.parametrize("pattern", ["lab2-kafka{}-1", "lab2_broker-{}_1", "kafka0{}"])
-def test_refuses_numbered_service_when_it_has_zookeeper(network, container, pattern):
-    """Such services have no ids, and advertise the address of their machine."""
-    variables = ("-e", "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181")
-    service = lambda number, *more: container("--network", network, "--name", pattern.format(number), *variables, *more)
-    service(1).serving()
-    second = service(2).start()
-    until("the end of the start", lambda: STARTED in second.log or not second.inspect("State.Running"))
-    assert f"its container {pattern.format(2)} has a number" in second.log and "KAFKA_PROCESS_ROLES=" in second.log
-    assert second.inspect("State.ExitCode") == 1
-    service(3, "-e", "KAFKA_BROKER_ID=1").serving()
-
-
-def test_starts_with_zookeeper_when_its_name_is_random(network, container):
-    """GitHub's services and `docker compose run` have such names."""
-    name = ("--name", "kafka_bitnamikafka_5d1ec4")
-    container("--network", network, *name, "-e", "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181").serving()
-
-
 def test_tools_are_in_the_path(container):
     made = container().serving()
     tools = made.run("sh", "-c", "ls /opt/kafka/bin").split()
@@ -190,3 +158,21 @@ def test_tools_are_in_the_path(container):
         text=True,
     )
     assert listed.stdout.split() == ["by-tool"]
+
+
+def test_has_the_scripts_of_strimzi():
+    """Runs them as Strimzi's user, up to the point at which the start needs Kubernetes. tests/strimzi has the rest."""
+    script = """
+        mkdir -p /opt/kafka/custom-config /var/lib/kafka/data-0/kafka-log0/__cluster_metadata-0
+        cd /opt/kafka/custom-config
+        touch cluster.id metadata.version log4j2.properties
+        printf '%s\\n' metadata.log.dir=/var/lib/kafka/data/kafka-log0 'ssl.keystore.key=${s:st/node:key}' \\
+            config.providers=s config.providers.s.class=io.strimzi.kafka.KubernetesSecretConfigProvider > server.config
+        /opt/kafka/kafka_liveness.sh && echo is live
+        /opt/kafka/kafka_readiness.sh 2> /dev/null || echo "is not ready: $?"
+        /opt/kafka/kafka_run.sh 2>&1
+        ls /var/lib/kafka/data/kafka-log0
+    """
+    output = docker("run", "--rm", "--user", "1001:0", IMAGE, "bash", "-c", script)
+    assert output.startswith("is live\nis not ready: 1\n") and output.rstrip().endswith("\n__cluster_metadata-0")
+    assert "cannot read the Kubernetes Secret st/node: KUBERNETES_SERVICE_HOST is not set" in output

@@ -42,23 +42,35 @@ exec chroot "$root" sh -c 'echo ready && exec sleep infinity'
 
 
 class Container:
-    """`volumes` has the directory of this machine for each mount point. A point with `:ro` is read-only."""
+    """`volumes` has the directory of this machine for each mount point. A point with `:ro` is read-only.
+    `network` is the path of a network namespace to use instead of a new one. `group` defaults to the user's number.
+    """
 
-    def __init__(self, directory: Path, variables: dict[str, str], volumes: dict[str, Path], user: int):
-        self.variables, self.user = variables, user
+    def __init__(
+        self,
+        directory: Path,
+        variables: dict[str, str],
+        volumes: dict[str, Path],
+        user: int,
+        group: int | None = None,
+        network: str | None = None,
+    ):
+        self.variables, self.user, self.group = variables, user, user if group is None else group
         self._log = directory / "log"
         self._started: list[subprocess.Popen] = []
         (directory / "mounts").mkdir(parents=True)
         arguments = [directory / "mounts", settings.CHECKOUT / "scripts/image", settings.OTTLA_BIN]
         arguments += [path for point, source in volumes.items() for path in (source, point)]
-        unshare = ["unshare", "--mount", "--net", "--uts", "--pid", "--kill-child"]
+        unshare = ["nsenter", f"--net={network}", "unshare"] if network else ["unshare", "--net"]
+        unshare += ["--mount", "--uts", "--pid", "--kill-child"]
         self._holder = subprocess.Popen([*unshare, "bash", "-ec", _SETUP, "-", *arguments], stdout=subprocess.PIPE)
         assert self._holder.stdout.readline() == b"ready\n"
         self._first = Path(f"/proc/{self._holder.pid}/task/{self._holder.pid}/children").read_text().strip()
+        self.root = Path(f"/proc/{self._first}/root")
 
     def _command(self, script: str) -> list[str]:
         enter = ["nsenter", f"--target={self._first}", "--mount", "--net", "--uts", "--pid", "--root", "--wd"]
-        user = [f"--setuid={self.user}", f"--setgid={self.user}"]
+        user = [f"--setuid={self.user}", f"--setgid={self.group}"]
         variables = [f"{name}={value}" for name, value in self.variables.items()]
         env = ["/usr/bin/env", "-i", "-C", "/home/appuser", "PATH=/usr/local/bin:/usr/bin:/bin", *variables]
         return [*enter, *user, *env, "bash", "-c", script]
@@ -67,11 +79,16 @@ class Container:
     def log(self) -> str:
         return self._log.read_text()
 
-    def _launch(self, script: str) -> int | None:
-        """Returns the exit code of a script, or None as soon as its broker serves."""
+    def spawn(self, script: str) -> subprocess.Popen:
+        """Starts a script whose output is the log. The script is the only child of the returned process."""
         with self._log.open("w") as log:
             process = subprocess.Popen(self._command(script), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self._started.append(process)
+        return process
+
+    def _launch(self, script: str) -> int | None:
+        """Returns the exit code of a script, or None as soon as its broker serves."""
+        process = self.spawn(script)
         until("the broker", lambda: "Kafka Server started" in self.log or process.poll() is not None)
         return process.poll()
 

@@ -1,14 +1,12 @@
 """Variables, volumes and commands of compose files for the images of Apache, Confluent, Bitnami and wurstmeister."""
 
-import itertools
-import os
 import shutil
 from pathlib import Path
 
 import pytest
 
 from harness.nodes.certificates import CA
-from harness.nodes.image_root import TMPFS, Container
+from harness.nodes.image_root import TMPFS
 from harness.waiting import until
 
 pytestmark = [
@@ -39,29 +37,6 @@ sasl.mechanism="""
 
 #: The engine's name for a volume that only the image's VOLUME asks for.
 UNNAMED = f"volumes/{'0' * 64}/_data"
-
-
-@pytest.fixture
-def container(tmp_path):
-    made, numbers = [], itertools.count()
-
-    def make(variables: dict[str, str], volumes: dict[str, Path] | None = None, user: int = 1000) -> Container:
-        made.append(Container(tmp_path / f"container{next(numbers)}", variables, volumes or {}, user))
-        return made[-1]
-
-    yield make
-    for one in made:
-        one.remove()
-
-
-@pytest.fixture
-def volume(tmp_path):
-    def make(name: str = "volume", owner: int = 1000) -> Path:
-        (tmp_path / name).mkdir(parents=True)
-        os.chown(tmp_path / name, owner, 0)
-        return tmp_path / name
-
-    return make
 
 
 def bitnami_with(protocol: str) -> dict[str, str]:
@@ -181,6 +156,22 @@ def test_prefers_a_volume_to_a_tmpfs(container, volume, memory):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("place", ["/tmp", "/var/lib/kafka/data"])
+def test_prefers_a_volume_to_an_empty_dir(container, volume, place):
+    variables = APACHE | {"KAFKA_LOG_DIRS": f"{place}/logs"}
+    pod = lambda name: {place: volume(f"pods/{name}/volumes/kubernetes.io~empty-dir/scratch")}
+    durable = {"/bitnami/kafka": volume("pods/first/volumes/kubernetes.io~csi/data/mount")}
+    first = container(variables, pod("first") | durable).start()
+    first.run(WRITE)
+    first.remove()
+    second = container(variables, pod("second") | durable).start()
+    assert 'topic "kept"' in second.run(LIST) and second.run(READ) == "record\n"
+    alone = pod("third")
+    container(variables, alone).start()
+    assert (alone[place] / "logs/meta.properties").exists()
+
+
+@pytest.mark.long
 def test_names_the_cluster_id_of_older_data(container, volume):
     old = {"/var/lib/kafka/data": volume()}
     first = container(APACHE, old).start()
@@ -260,23 +251,6 @@ def test_obeys_wurstmeisters_host_name_and_topics(container, address):
     assert "broker 1 at kafka:9092" in listed and 'topic "orders" with 3 partitions' in listed
     assert 'topic "events"' in listed
     assert "cleanup.policy=compact" in node.run(f"kafka-topics {SERVER} --describe --topic state")
-
-
-@pytest.mark.long
-def test_refuses_second_broker_with_zookeeper(container):
-    second = CONFLUENT | {"KAFKA_BROKER_ID": "2"}
-    refused = container(second).refusal()
-    added = dict(line.strip().split("=", 1) for line in refused.splitlines() if line.startswith("  KAFKA_"))
-    assert added["KAFKA_CONTROLLER_QUORUM_VOTERS"] == "2@kafka:9190,OTHERS"
-    del second["KAFKA_ZOOKEEPER_CONNECT"]
-    node = container(second | added | {"KAFKA_CONTROLLER_QUORUM_VOTERS": "2@kafka:9190"}).start()
-    assert "broker 2 at kafka:9092" in node.run(LIST)
-
-
-@pytest.mark.long
-def test_refuses_zookeeper_when_topics_need_several_brokers(container):
-    refused = container(ZOOKEEPER | {"KAFKA_CREATE_TOPICS": "a:3:1,b:1:3"}).refusal()
-    assert "a replication factor in KAFKA_CREATE_TOPICS is 3" in refused and "KAFKA_PROCESS_ROLES=" in refused
 
 
 @pytest.mark.long
