@@ -1,8 +1,10 @@
 """Tests day-to-day operations on a cluster on Kubernetes, under load from another namespace."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
-from harness.kubernetes.release import Failed, Release, slowly
+from harness.kubernetes.release import ONE_NODE, Failed, Release, slowly
 
 pytestmark = pytest.mark.timeout(3600)
 
@@ -32,6 +34,13 @@ def lose_volume(release: Release) -> None:
     release.kubectl("delete", "pod/ottla-0", "--grace-period", "1", "--wait=false")
     release.replaced("ottla-0", pod)
     assert release.get("pvc")["data-ottla-0"]["spec"]["volumeName"] != volume
+
+
+def has_hook_output(release: Release) -> bool:
+    """True if the hook after a change is running, and has printed something."""
+    selection = ["--selector", "job-name=ottla-after-change"]
+    is_running = any(pod["status"]["phase"] == "Running" for pod in release.get("pods", *selection).values())
+    return is_running and bool(release.kubectl("logs", *selection))
 
 
 def test_loses_nothing_when_pods_and_volumes_are_replaced(release, clients):
@@ -102,26 +111,35 @@ def test_keeps_a_broker_when_the_others_exceed_the_disk_limit(release):
 
 
 @pytest.mark.explore
+def test_unregisters_a_broker_when_the_only_other_one_restarts(release):
+    release.deploy(**ONE_NODE | {"replicas": 2})
+    # No machine has this much memory, so the remaining broker is down when the hook first asks.
+    huge = {"requests": {"memory": "1Pi"}, "limits": {"memory": "1Pi"}}
+    with ThreadPoolExecutor() as pool:
+        upgrade = pool.submit(release.install, replicas=1, resources=huge)
+        slowly("a pod without a machine", lambda: "Insufficient memory" in str(release.get("pods")))
+        slowly("a failed request", lambda: upgrade.done() or has_hook_output(release))
+        release.kubectl("set", "resources", "statefulset/ottla", "--requests", "memory=64Mi", "--limits", "memory=2Gi")
+        upgrade.result()
+    assert release.registered() == [0]
+
+
+@pytest.mark.explore
 def test_keeps_its_identity_when_installed_again(release, clients):
     config = {"bootstrap.servers": release.bootstrap}
-    release.deploy(replicas=1, replicationFactor=1, controllers={"count": 1})
+    release.deploy(**ONE_NODE)
     with clients.load(config, "events"):
         for change in ({"clusterId": "other"}, {"controllers": {"separate": True}}):
             with pytest.raises(Failed, match="these values are fixed"):
                 release.deploy(**change)
-        with pytest.raises(Failed, match="could not reach nodes with SSL"):
-            release.deploy(tls={"secretName": "tls"})
+        with pytest.raises(Failed, match="Restore fullnameOverride"):
+            release.deploy(fullnameOverride="other")
     state = lambda: [clients.ask(command, config, "events") for command in ("describe", "count")]
     before = state()
-
-    def uninstall() -> None:
-        release.helm("uninstall", "ottla")
-        slowly("the end of the pods", lambda: not release.pods())
-
-    uninstall()
+    release.uninstall()
     release.install(clusterId="other")
     slowly("the refusal of the volume", lambda: "This volume was made with" in str(release.get("pods")))
-    uninstall()
+    release.uninstall()
     release.deploy()
     assert state() == before
 
@@ -131,12 +149,8 @@ def test_starts_when_a_wrong_image_is_corrected(release):
     """Kubernetes would replace only the highest pod, which gets no quorum alone."""
     release.install(image={"tag": "missing"})
     slowly("three pods", lambda: len(release.pods()) == 3)
-    release.install()
-    # kubectl 1.34 can wait forever for a new pod of the same name (issue 135562 of Kubernetes).
-    release.kubectl("delete", "pods", "--selector", "ottla-node", "--wait=false")
-    ending = ["get", "pods", "--output", "jsonpath={.items[*].metadata.deletionTimestamp}"]
-    slowly("the end of the old pods", lambda: not release.kubectl(*ending).strip())
-    release.settle()
+    release.uninstall()
+    release.deploy()
     assert release.registered() == [0, 1, 2]
 
 
@@ -144,7 +158,7 @@ def test_starts_when_a_wrong_image_is_corrected(release):
 def test_restarts_old_pod_when_new_settings_are_refused(release):
     release.deploy(replicas=4)
     release.admin("kafka-topics", "--create", "--topic", "events", "--partitions", "4")
-    release.install(replicas=3, config={"num.partitions": "many"})
+    release.install(replicas=3, config={"num.partitions": "many"}, skipChecks=True)
     slowly("a refused start", lambda: "ottla-2" in release.crashes())
     # A changed pod gets the new ConfigMap at once.
     release.kubectl("annotate", "pod/ottla-0", "touched=true")

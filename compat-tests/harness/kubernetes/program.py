@@ -113,6 +113,16 @@ def count(config: dict, topic: str) -> int:
     return sum(end - start for start, end in ends)
 
 
+def read(config: dict, topic: str) -> list[str]:
+    """Returns all values of a topic's first partition."""
+    consumer = Consumer(config | {"group.id": "unused", "enable.partition.eof": True, "enable.auto.commit": False})
+    consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+    values = []
+    while (record := consumer.poll(TIMEOUT)) and not record.error():
+        values.append(record.value().decode())
+    return values
+
+
 def write(config: dict, topic: str) -> str:
     """Sends a record to a topic. Returns "written", or the name of the first authentication or authorization error."""
     outcomes: list[str] = []
@@ -132,5 +142,5 @@ def write(config: dict, topic: str) -> str:
 
 
 if __name__ == "__main__":
-    command = {"load": load, "describe": describe, "count": count, "write": write}[sys.argv[1]]
+    command = {"load": load, "describe": describe, "count": count, "read": read, "write": write}[sys.argv[1]]
     print(json.dumps(command(json.loads(sys.argv[2]), sys.argv[3])))

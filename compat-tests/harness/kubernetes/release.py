@@ -1,6 +1,7 @@
 """A release of the chart in a namespace of its own."""
 
 import json
+import re
 import subprocess
 import time
 
@@ -9,6 +10,9 @@ from harness.waiting import until
 
 CHART = settings.CHECKOUT / "deploy/helm/ottla"
 IMAGE = {"repository": "ottla", "tag": "kubernetes", "pullPolicy": "Never"}
+
+#: The address of the only machine, from kubernetes/cluster.
+MACHINE = "10.77.0.1"
 
 #: Seconds for a step in which several pods start, one after the other.
 PATIENCE = 6 * settings.PATIENCE
@@ -23,6 +27,7 @@ ONE_MACHINE = {
     # All volumes are on this machine's disk, which may be well filled.
     "config": {"ottla.balance.disk.limit.percent": 99},
 }
+ONE_NODE = {"replicas": 1, "replicationFactor": 1, "controllers": {"count": 1}}
 
 
 class Failed(AssertionError):
@@ -84,17 +89,21 @@ class Release(Namespace):
     def helm(self, *arguments: str, stdin: str = "") -> str:
         return run("helm", "--namespace", self.name, *arguments, "--timeout", f"{PATIENCE}s", stdin=stdin)
 
-    def install(self, **changes) -> None:
-        """Installs or upgrades the release, with changes for this call only."""
+    def install(self, *options: str, **changes) -> None:
+        """Installs or upgrades the release, with Helm's options and with changes for this call only."""
         self.crashes()
         values = json.dumps(merged(self.values, changes))
-        self.helm("upgrade", "--install", "ottla", str(CHART), "--values", "-", stdin=values)
+        self.helm("upgrade", "--install", "ottla", str(CHART), "--values", "-", *options, stdin=values)
 
     def deploy(self, **changes) -> None:
         """Like `install`, but keeps the changes after a success, and waits for the pods."""
         self.install(**changes)
         self.values = merged(self.values, changes)
         self.settle()
+
+    def uninstall(self) -> None:
+        self.helm("uninstall", "ottla")
+        slowly("the end of the pods", lambda: not self.pods())
 
     def settle(self) -> None:
         """Waits until all pods have the newest template and are ready."""
@@ -138,10 +147,21 @@ class Release(Namespace):
         self._restarts |= {name: count for name, count in counts.items() if count}
         return self._restarts
 
+    def unused_settings(self) -> list[str]:
+        """Returns the nodes' warnings about settings that have no effect."""
+        logs = self.kubectl("logs", "--selector", "ottla-node", "--prefix", "--tail", "-1")
+        return [line for line in logs.splitlines() if "has no effect" in line]
+
     def report(self) -> str:
         """Returns the pods, and the ends of their logs."""
         logs = ["logs", "--selector", "app.kubernetes.io/name=ottla", "--prefix", "--tail", "30", "--ignore-errors"]
         return self.kubectl("get", "pods") + self.kubectl(*logs)
+
+
+def values_for_one_machine() -> str:
+    """Returns the argument of `--set` in the manual's first command, apart from the image."""
+    manual = (settings.CHECKOUT / "docs/kubernetes.md").read_text()
+    return re.search(r"helm install .*?--set (?!image)(\S+)", manual, re.DOTALL)[1]
 
 
 def slowly(what: str, probe):

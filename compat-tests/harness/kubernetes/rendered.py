@@ -15,10 +15,10 @@ class Renderer:
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "pyyaml==6.0.3", "--target"]
         sys.path.append(str(installed("pyyaml-6.0.3", lambda place: [*pip, place])))
 
-    def __call__(self, namespace: str = "shop", **values) -> dict[str, dict]:
+    def __call__(self, namespace: str = "shop", options: tuple[str, ...] = (), **values) -> dict[str, dict]:
         """Returns the objects of the release `ottla`, by names such as `Service/ottla`."""
         import yaml
 
-        line = [self.helm, "template", "ottla", str(CHART), "--namespace", namespace, "--values", "-"]
+        line = [self.helm, "template", "ottla", str(CHART), "--namespace", namespace, "--values", "-", *options]
         found = filter(None, yaml.safe_load_all(run(*line, stdin=json.dumps(values))))
         return {f"{one['kind']}/{one['metadata']['name']}": one for one in found}

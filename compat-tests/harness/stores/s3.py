@@ -24,8 +24,8 @@ def program() -> Path:
 class S3(Server):
     """A server with one bucket. Tests share it, each with a prefix of its own."""
 
-    def __init__(self, directory: Path, certificate=None):
-        """With a certificate of `harness.nodes.certificates`, the server also has `https_endpoint`."""
+    def __init__(self, directory: Path, certificate=None, address: str = "127.0.0.1"):
+        """Listens on `address`. With a certificate of `harness.nodes.certificates`, it also has `https_endpoint`."""
         user = {"name": "tests", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}
         (directory / "users.json").write_text(json.dumps({"identities": [user]}))
         parts = ("master", "volume", "filer", "s3")
@@ -34,6 +34,7 @@ class S3(Server):
             "dir": "data",
             "ip": "127.0.0.1",
             "ip.bind": "127.0.0.1",
+            "s3.ip.bind": address,
             "s3.config": "users.json",
             "s3.port.iceberg": 0,
             # Without peers, the master does not wait for an election.

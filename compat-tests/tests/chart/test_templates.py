@@ -7,13 +7,19 @@ import tomllib
 import pytest
 
 from harness import settings
-from harness.kubernetes.release import CHART, Failed, run
+from harness.kubernetes.release import CHART, Failed, run, values_for_one_machine
 from harness.kubernetes.rendered import Renderer
 from harness.stores.server import NoStore
 
 pytestmark = pytest.mark.only("ottla", reason="the chart is Ottla's")
 
 MONITORING = settings.CHECKOUT / "deploy/monitoring"
+
+PLAIN = {"name": "clients", "port": 9092, "protocol": "PLAINTEXT"}
+SECURE = {"name": "secure", "port": 9093, "protocol": "SASL_SSL"}
+EXTERNAL = {"name": "external", "port": 9094, "protocol": "PLAINTEXT", "type": "NodePort", "nodePort": 30092}
+TLS = {"tls": {"secretName": "tls"}}
+SASL_NODES = {"nodes": {"protocols": ["SASL_PLAINTEXT"], "secretName": "nodes"}}
 
 
 @pytest.fixture(scope="module")
@@ -42,14 +48,15 @@ def test_is_safe_when_no_value_is_set(render):
     assert container["securityContext"]["readOnlyRootFilesystem"]
     keys = properties(objects)
     assert (keys["default.replication.factor"], keys["min.insync.replicas"]) == ("3", "2")
-    assert keys["controller.quorum.voters"].split(",")[2] == "2@ottla-2.ottla-nodes.shop.svc:9093"
+    assert keys["controller.quorum.voters"].split(",")[2] == "2@ottla-2.ottla-nodes.shop.svc:9071"
     rules = objects["NetworkPolicy/ottla"]["spec"]["ingress"]
     assert [rule["ports"] for rule in rules if "from" not in rule] == [[{"port": 9092}], [{"port": 9404}]]
+    assert objects["ValidatingAdmissionPolicyBinding/ottla.shop"]["spec"]["validationActions"] == ["Deny"]
 
 
 def test_closes_the_external_port_when_peers_are_listed(render):
     peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
-    objects = render(external={"type": "NodePort"}, networkPolicy={"external": peers})
+    objects = render(listeners=[SECURE, EXTERNAL | {"peers": peers}], **TLS)
     assert {"ports": [{"port": 9094}], "from": peers} in objects["NetworkPolicy/ottla"]["spec"]["ingress"]
 
 
@@ -61,10 +68,66 @@ def test_gives_hooks_the_labels_and_annotations_of_pods(render):
 
 
 def test_keeps_the_pods_when_only_replicas_change(render):
-    external = {"type": "NodePort"}
-    three = pod(render(external=external))
-    assert pod(render(external=external, replicas=5)) == three
-    assert pod(render(external=external, config={"num.partitions": 2})) != three
+    three = pod(render(listeners=[EXTERNAL]))
+    assert pod(render(listeners=[EXTERNAL], replicas=5, topics=[{"name": "orders"}], skipChecks=True)) == three
+    assert pod(render(listeners=[EXTERNAL], config={"num.partitions": 2})) != three
+
+
+def test_needs_one_machine_when_the_manuals_first_command_is_used(render):
+    objects = render(options=("--set", values_for_one_machine()))
+    assert [one["spec"]["replicas"] for one in objects.values() if one["kind"] == "StatefulSet"] == [1]
+
+
+def test_passes_on_the_usual_values_of_charts(render):
+    near = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}}
+    apart = {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}
+    volume, mount = {"name": "keytab", "secret": {"secretName": "keytab"}}, {"name": "keytab", "mountPath": "/keytab"}
+    objects = render(
+        fullnameOverride="kafka",
+        image={"tag": "1", "digest": f"sha256:{0:064}"},
+        affinity=near | {"podAntiAffinity": apart},
+        extraVolumes=[volume],
+        extraVolumeMounts=[mount],
+        controllers={"separate": True},
+    )
+    assert all(name.split("/")[1].startswith("kafka") for name in objects)
+    hook = objects["Job/kafka-before-change"]["spec"]["template"]["spec"]
+    assert hook["affinity"] == near
+    nodes = [pod(objects, name)["spec"] for name in ("kafka", "kafka-controller")]
+    for spec in nodes:
+        (rules,) = spec["affinity"]["podAntiAffinity"].values()
+        assert [rule["topologyKey"] for rule in rules] == ["rack", "kubernetes.io/hostname"]
+        assert spec["affinity"]["nodeAffinity"] == near["nodeAffinity"]
+    for spec in (hook, *nodes):
+        assert spec["containers"][0]["image"] == f"ottla@sha256:{0:064}"
+        assert volume in spec["volumes"] and mount in spec["containers"][0]["volumeMounts"]
+
+
+def test_quotes_names_when_it_creates_topics_and_acls(render):
+    topic = {"name": "orders", "partitions": 6, "config": {"retention.ms": 604800000}}
+    rule = {"principal": "User:CN=O'Neil $(id)", "transactionalId": "*", "operation": ["write", "describe"]}
+    objects = render(topics=[topic], acls={"enabled": True, "rules": [rule | {"deny": False}]}, **SASL_NODES)
+    commands = objects["ConfigMap/ottla"]["data"]["topics-and-acls"]
+    assert run("bash", "-c", f'retry() {{ printf "%s\\n" "${{@:2}}"; }}; {commands}').splitlines() == [
+        *("topic", "create", "orders", "--if-not-exists", "--partitions=6", "--config=retention.ms=604800000"),
+        *("acl", "create", "--yes", "--operation=write,describe"),
+        *("--principal=User:CN=O'Neil $(id)", "--transactional-id=*"),
+    ]
+    assert "post-install" in objects["Job/ottla-after-change"]["metadata"]["annotations"]["helm.sh/hook"]
+
+
+def test_configures_only_the_listeners_that_exist(render):
+    keys = properties(render(listeners=[SECURE], **TLS, **SASL_NODES))
+    configured = {key.split(".")[2] for key in keys if key.startswith("listener.name.")}
+    assert configured == {"secure", "internal-sasl-plaintext", "controller-sasl-plaintext"}
+
+
+def test_documents_the_name_of_each_service_for_the_certificate(render):
+    objects = render("kafka", listeners=[SECURE], console={"service": True}, **TLS)
+    section = (settings.CHECKOUT / "docs/kubernetes.md").read_text().split("\n## TLS\n")[1].split("\n## ")[0]
+    services = [one for one in objects.values() if one["kind"] == "Service"]
+    names = {("*." if "clusterIP" in one["spec"] else "") + one["metadata"]["name"] for one in services}
+    assert set(re.findall(r"`(\S+)\.kafka\.svc`", section)) == names
 
 
 def test_has_another_cluster_id_when_the_namespace_differs(render):
@@ -107,18 +170,24 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"env": [{"name": "KAFKA_CFG_NODE_ID", "value": "1"}]}, "Remove KAFKA_CFG_NODE_ID"),
         ({"env": [{"name": "KAFKA_LOGS_DIRS", "value": "/tmp"}]}, "Remove KAFKA_LOGS_DIRS"),
         (
-            {"env": [{"name": "KAFKA_TLS_INTERNAL_CLIENT_AUTH", "value": "none"}], "tls": {"secretName": "tls"}},
-            "Remove KAFKA_TLS_INTERNAL_CLIENT_AUTH",
+            {"env": [{"name": "KAFKA_TLS_SECURE_CLIENT_AUTH", "value": "none"}], **TLS}
+            | {"listeners": [SECURE | {"requireClientCertificates": True}]},
+            "Remove KAFKA_TLS_SECURE_CLIENT_AUTH",
         ),
         ({"env": [{"name": "CLUSTER_ID", "value": "other"}]}, "Remove CLUSTER_ID"),
-        ({"sasl": {"usersSecretName": "users"}}, "SASL needs both"),
-        ({"sasl": {"usersSecretName": "all", "nodesSecretName": "all"}}, "Use different Secrets"),
-        ({"acls": {"enabled": True}}, "needs authentication"),
-        ({"tls": {"requireClientCertificates": True}}, "needs TLS"),
-        ({"external": {"type": "LoadBalancer"}}, "Set external.host"),
-        ({"external": {"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}}, "protects only load balancers"),
-        ({"external": {"type": "NodePort"}, "networkPolicy": {"clients": [{}]}}, "Set networkPolicy.external"),
-        ({"console": {"service": True}, "networkPolicy": {"clients": [{}]}}, "Set networkPolicy.console"),
+        ({"nodes": {"secretName": "nodes"}}, "SASL between nodes needs both"),
+        ({"users": [{"name": "ann", "secretName": "nodes"}], **SASL_NODES}, "Use different Secrets"),
+        ({"acls": {"enabled": True}}, "needs nodes that authenticate"),
+        ({"acls": {"rules": [{"principal": "ann", "producer": True, "topic": "a"}]}}, "Set acls.enabled"),
+        (TLS, "TLS needs both"),
+        ({"listeners": [SECURE]}, "TLS needs both"),
+        ({"listeners": [PLAIN | {"requireClientCertificates": True}]}, "needs TLS"),
+        ({"listeners": [PLAIN | {"mechanisms": ["PLAIN"]}]}, "mechanisms need SASL"),
+        ({"listeners": [PLAIN | {"port": 9070}]}, "already in use"),
+        ({"listeners": [PLAIN | {"type": "LoadBalancer"}]}, "a host with {id}"),
+        ({"listeners": [EXTERNAL | {"sourceRanges": ["10.0.0.0/8"]}]}, "protects only load balancers"),
+        ({"listeners": [PLAIN | {"peers": [{}]}, EXTERNAL]}, "Give that one peers"),
+        ({"console": {"service": True}, "listeners": [PLAIN | {"peers": [{}]}]}, "Set networkPolicy.console"),
         ({"monitoring": {"prometheusRule": True}}, "Set monitoring.podMonitor"),
     ],
 )
@@ -132,16 +201,16 @@ def test_accepts_variables_when_the_chart_lacks_their_keys(render):
     assert pod(render(env=env))["spec"]["containers"][0]["env"][-2:] == env
 
 
-def test_opens_the_console_when_tls_has_no_authentication(render):
+def test_gives_the_console_the_authentication_of_the_first_listener(render):
     key = "ottla.console.authentication.listener"
-    assert properties(render(tls={"secretName": "tls"}))[key] == "CLIENTS"
-    assert key not in properties(render(tls={"secretName": "tls", "requireClientCertificates": True}))
+    assert properties(render(listeners=[PLAIN, SECURE], **TLS))[key] == "CLIENTS"
+    assert properties(render(listeners=[SECURE, PLAIN], **TLS))[key] == "SECURE"
 
 
 def test_opens_the_registry_only_to_the_peers_of_clients(render):
     peers = [{"podSelector": {"matchLabels": {"team": "shop"}}}]
-    assert "8081" not in json.dumps({name: one for name, one in render().items() if name != "ConfigMap/ottla"})
-    objects = render(schemaRegistry={"enabled": True}, networkPolicy={"clients": peers})
+    assert "8081" not in json.dumps({name: one for name, one in render().items() if one["kind"] != "ConfigMap"})
+    objects = render(schemaRegistry={"enabled": True}, listeners=[PLAIN | {"peers": peers}])
     assert {"ports": [{"port": 8081}], "from": peers} in objects["NetworkPolicy/ottla"]["spec"]["ingress"]
     assert {"name": "registry", "port": 8081, "targetPort": "registry"} in objects["Service/ottla"]["spec"]["ports"]
     assert {"name": "registry", "containerPort": 8081} in pod(objects)["spec"]["containers"][0]["ports"]
@@ -152,15 +221,12 @@ def test_opens_the_registry_only_to_the_peers_of_clients(render):
     ("values", "expected"),
     [
         ({}, ["false", None, None]),
-        ({"tls": {"secretName": "tls"}}, ["true", "CLIENTS", None]),
-        ({"tls": {"secretName": "tls", "requireClientCertificates": True}}, ["true", None, "required"]),
-        (
-            {"tls": {"secretName": "tls"}, "sasl": {"usersSecretName": "users", "nodesSecretName": "nodes"}},
-            ["true", None, None],
-        ),
+        ({"listeners": [PLAIN, SECURE], **TLS}, ["false", "CLIENTS", None]),
+        ({"listeners": [SECURE], **TLS}, ["true", "SECURE", None]),
+        ({"listeners": [SECURE | {"requireClientCertificates": True}], **TLS}, ["true", "SECURE", "required"]),
     ],
 )
-def test_gives_the_registry_the_tls_and_authentication_of_clients(render, values, expected):
+def test_gives_the_registry_the_tls_and_authentication_of_the_first_listener(render, values, expected):
     keys = properties(render(schemaRegistry={"enabled": True}, **values))
     own = [keys.get(f"ottla.schema.registry.{key}") for key in ("ssl.enable", "authentication.listener")]
     assert [*own, keys.get("listener.name.registry.ssl.client.auth")] == expected
@@ -174,7 +240,7 @@ def test_gives_valid_settings_when_tiering_is_on(render, tmp_path):
     assert [keys[key] for key in config] == ["604800000", "0.25", "a\\\\b"]
     assert pod(objects)["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "keys"}}]
     file = tmp_path / "server.properties"
-    own = "node.id=3\nprocess.roles=broker\nlisteners=INTERNAL://:9091,CLIENTS://:9092\n"
+    own = "node.id=3\nprocess.roles=broker\nlisteners=INTERNAL-PLAINTEXT://:9070,CLIENTS://:9092\n"
     file.write_text(f"{objects['ConfigMap/ottla']['data']['server.properties']}{own}")
     assert "ottla.remote.storage.url=s3://bucket/prefix" in run(str(settings.OTTLA_BIN), "--print-config", str(file))
 

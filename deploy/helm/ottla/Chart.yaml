@@ -5,5 +5,5 @@ type: application
 # Both versions are the one in Cargo.toml. A test compares them.
 version: 0.3.0
 appVersion: "0.3.0"
-kubeVersion: ">=1.28.0-0"
+kubeVersion: ">=1.30.0-0"
 keywords: [kafka, streaming, queue]

@@ -6,15 +6,28 @@ image:
   repository: ottla
   # The default is the chart's appVersion.
   tag: ""
+  # A digest such as sha256:0123..., which takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets for a private registry.
   pullSecrets: []
 
+# Fixed. The name of the StatefulSet and the Service, and the prefix of all other names. The default is the release's name,
+# followed by -ottla unless it contains that word.
+fullnameOverride: ""
+
 # The number of brokers. Before a lower number takes effect, a hook moves all replicas off the leaving brokers.
 replicas: 3
 
+# An admission policy refuses `kubectl scale`, autoscalers and manual edits of `replicas`, because they would bypass that hook.
+# The policy belongs to no namespace, so turn it off if you may not create such objects.
+refuseManualScaling: true
+
+# Lets an upgrade start although pods are down or another check fails. Set it only for one upgrade, to repair a cluster.
+skipChecks: false
+
 # Replicas of each partition, for internal topics and as the default for others. From 3 on, min.insync.replicas is 2.
-# A later change affects neither existing topics nor min.insync.replicas (docs/kubernetes.md).
+# A later change does not affect existing topics (docs/kubernetes.md).
 replicationFactor: 3
 
 # Fixed. The default depends only on the names of the namespace and the release.
@@ -51,64 +64,83 @@ placement:
   separateMachines: true
   # Spreads the pods evenly over zones, and sets broker.rack to the zone. Needs Kubernetes 1.35.
   racksFromZones: false
-  nodeSelector: {}
-  tolerations: []
-  priorityClassName: ""
 
-# A listener for clients outside of Kubernetes. It has the same TLS and SASL as the one for clients inside.
-external:
-  # None, NodePort or LoadBalancer. Each broker gets its own Service, and one more is for bootstrap.servers.
-  type: None
-  # The host that brokers advertise. {id} stands for the broker's id. LoadBalancer needs it: kafka-{id}.example.com
-  # The default for NodePort is the address of the broker's machine.
-  host: ""
-  # For NodePort: the port for bootstrap.servers. Broker 0 has the next port, and so on.
-  nodePort: 30092
-  # For LoadBalancer: the networks that may connect. An empty list allows all.
-  # Kubernetes also opens node ports for these Services, which only your firewall protects.
-  sourceRanges: []
-  # Annotations of these Services. {id} stands for the broker's id, or for "bootstrap".
-  annotations: {}
+# These four are as in a pod's spec. The rule of placement.separateMachines is added to the affinity.
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# The listeners for clients. The console and the schema registry use the TLS and the authentication of the first one.
+#
+#   name                        at most 12 lower-case letters and digits
+#   port                        any but 8081, 9070 to 9077, 9404 and 9405
+#   protocol                    PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
+#   mechanisms                  for SASL. The default is [SCRAM-SHA-512]. Mechanisms other than SCRAM need settings in `config`
+#   requireClientCertificates   for TLS. If true, clients need a certificate of a CA in ca.crt
+#   peers                       who may connect, as in `from` of a NetworkPolicy. The default allows all
+#   type                        NodePort or LoadBalancer, for clients outside of Kubernetes. Each broker then gets its own
+#                               Service, and one more is for bootstrap.servers
+#
+# With a type:
+#
+#   host           the host that brokers advertise, in which {id} stands for the broker's id. LoadBalancer needs one, such as
+#                  kafka-{id}.example.com. The default for NodePort is the address of the broker's machine
+#   nodePort       for NodePort: the port for bootstrap.servers. Broker 0 has the next port, and so on
+#   sourceRanges   for LoadBalancer: the networks that may connect. Kubernetes also opens node ports for these Services, which
+#                  only your firewall protects
+#   annotations    annotations of the Services, in which {id} stands for the broker's id, or for "bootstrap"
+listeners:
+  - {name: clients, port: 9092, protocol: PLAINTEXT}
+
+# The connections between nodes, which are independent of the listeners for clients.
+nodes:
+  # Nodes connect with the first protocol and accept all of them, so list two only during a change (docs/kubernetes.md).
+  # With SSL, nodes identify each other by their certificate, and with SASL by a password, using PLAIN.
+  protocols: [PLAINTEXT]
+  # For SASL: a Secret in which each key is a user, and its value the password. One is enough, except during a rotation.
+  secretName: ""
+  # The key of that Secret with which the nodes authenticate.
+  user: node
 
 tls:
-  # A Secret with tls.crt, tls.key (PKCS #8) and ca.crt. It turns TLS on for all listeners. On or off is fixed.
+  # A Secret with tls.crt, tls.key (PKCS #8) and ca.crt, for all listeners with SSL or SASL_SSL.
   secretName: ""
-  # If true, clients need a certificate of a CA in ca.crt.
-  requireClientCertificates: false
 
-# Both Secrets together turn SASL on for all listeners. On or off is fixed. Each key is a user, and its value the password.
-sasl:
-  # Clients, which authenticate with SCRAM-SHA-512. Each installation and upgrade stores these passwords in the cluster.
-  usersSecretName: ""
-  # Users with which the nodes authenticate to each other, using PLAIN. One is enough, except during a change of the password.
-  nodesSecretName: ""
-  # The key of that Secret with which the nodes authenticate.
-  nodeUser: node
+# Topics to create if they are missing. Existing topics are never changed or deleted. Only the name is required.
+# Example: {name: orders, partitions: 6, replicationFactor: 3, config: {retention.ms: 7d}}
+topics: []
+
+# SCRAM users. Each installation and upgrade stores their passwords, which it reads from Secrets. Users are never deleted.
+# Example: {name: ann, secretName: ann, secretKey: password}, in which that key is the default.
+users: []
 
 acls:
-  # Denies everything that no ACL allows. Needs SASL.
+  # Denies everything that no ACL allows. Needs SASL between the nodes.
   enabled: false
   # Names of users who may do everything. The nodes always may.
   superUsers: []
+  # ACLs to create. They are never deleted. The keys are the options of `ottla acl create`: principal, topic, group,
+  # transactionalId, cluster, prefixed, operation (a list), producer, consumer, deny and host.
+  # Example: {principal: ann, consumer: true, topic: orders, group: billing}
+  rules: []
 
 networkPolicy:
   # Only pods of this release reach the ports between nodes.
   enabled: true
-  # Peers that may reach the other ports, as in `from` of a NetworkPolicy. An empty list allows all.
-  clients: []
-  external: []
+  # Peers that may reach these ports, as in `from` of a NetworkPolicy. An empty list allows all.
   metrics: []
   console: []
 
 console:
-  # Adds a Service for the console. Without SASL, each visitor may do everything. `kubectl port-forward` needs no Service.
+  # Adds a Service for the console. `kubectl port-forward` needs none.
   service: false
   # Additional host names under which browsers reach the console, such as that of your Ingress.
   hostNames: []
 
 schemaRegistry:
   # Each broker serves the schema registry (docs/schemas.md), at port 8081 of the Service for clients.
-  # It uses the same TLS, authentication and ACLs as Kafka clients, and networkPolicy.clients applies to it.
+  # The peers of the first listener apply to it.
   enabled: false
 
 tiering:
@@ -126,8 +158,10 @@ monitoring:
   # Labels by which your Prometheus and Grafana select these objects.
   labels: {}
 
-# Additional environment variables of the nodes, as in `env` of a container.
+# Additional environment variables, volumes and mounts, as in a pod's spec. The pods of hooks get them too, to check the settings.
 env: []
+extraVolumes: []
+extraVolumeMounts: []
 # These two also apply to the pods of hooks, so that they can turn off the sidecar of a service mesh.
 podAnnotations: {}
 podLabels: {}

@@ -17,36 +17,70 @@
   {{- if kindIs "bool" (get .config "ottla.console.mode") }}
     {{- fail "YAML reads on and off as booleans. Put the value of ottla.console.mode in quotes." }}
   {{- end }}
-  {{- if ne (empty .sasl.usersSecretName) (empty .sasl.nodesSecretName) }}
-    {{- fail "SASL needs both sasl.usersSecretName and sasl.nodesSecretName. Set the other one." }}
+  {{- if and .acls.enabled (or (has "PLAINTEXT" .nodes.protocols) (has "SSL" .nodes.protocols)) }}
+    {{- fail "acls.enabled needs nodes that authenticate with SASL. Keep only SASL_SSL or SASL_PLAINTEXT in nodes.protocols." }}
   {{- end }}
-  {{- if and .sasl.nodesSecretName (eq .sasl.usersSecretName .sasl.nodesSecretName) }}
-    {{- fail "Clients would get the rights of nodes. Use different Secrets for sasl.usersSecretName and sasl.nodesSecretName." }}
+  {{- if and .acls.rules (not .acls.enabled) }}
+    {{- fail "acls.rules would protect nothing. Set acls.enabled." }}
   {{- end }}
-  {{- if and .acls.enabled (not .sasl.nodesSecretName) }}
-    {{- fail "acls.enabled needs authentication. Set sasl.usersSecretName and sasl.nodesSecretName." }}
-  {{- end }}
-  {{- if and .tls.requireClientCertificates (not .tls.secretName) }}
-    {{- fail "tls.requireClientCertificates needs TLS. Set tls.secretName." }}
-  {{- end }}
-  {{- if and (eq .external.type "LoadBalancer") (not (contains "{id}" .external.host)) }}
-    {{- fail "Each broker has its own load balancer. Set external.host to a name with {id}, such as kafka-{id}.example.com." }}
-  {{- end }}
-  {{- if and .external.sourceRanges (ne .external.type "LoadBalancer") }}
-    {{- fail "external.sourceRanges protects only load balancers. Remove it, or set external.type to LoadBalancer." }}
+  {{- range .users }}
+    {{- if eq .secretName $.Values.nodes.secretName }}
+      {{- fail (printf "The user %s would get the password of a node. Use different Secrets for users and nodes." .name) }}
+    {{- end }}
   {{- end }}
   {{- if and .monitoring.prometheusRule (not .monitoring.podMonitor) }}
     {{- fail "The alerts need the label job of the chart's PodMonitor. Set monitoring.podMonitor, too." }}
   {{- end }}
 {{- end }}
+{{- include "ottla.listenerChecks" . }}
 
 {{- /* `helm template` sees no running release. Then the start script still protects the volumes. */}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace $name).data }}
   {{- if ne .quorum (include "ottla.quorum" $) }}
     {{- fail (printf "The cluster has %s, and these values are fixed. Restore them." .quorum) }}
   {{- end }}
-  {{- if ne .protocol (include "ottla.protocol" $) }}
-    {{- fail (printf "The nodes use %s, and could not reach nodes with %s. Uninstall the release, and install it again. The volumes stay." .protocol (include "ottla.protocol" $)) }}
+{{- end }}
+{{- $brokers := set (include "ottla.selector" . | fromYaml) "app.kubernetes.io/component" "broker" }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+  {{- if and (deepEqual .spec.selector.matchLabels $brokers) (ne .metadata.name $name) }}
+    {{- fail (printf "The cluster has the name %s, and would lose its volumes under another one. Restore fullnameOverride." .metadata.name) }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "ottla.listenerChecks" -}}
+{{- $names := list "console" "controller" "metrics" "nodes" "registry" }}
+{{- $ports := concat (list 8081 9404 9405) (untilStep 9070 9078 1) }}
+{{- $hasTls := contains "SSL" (join "," .Values.nodes.protocols) }}
+{{- range .Values.listeners }}
+  {{- if or (has .name $names) (has (int .port) $ports) }}
+    {{- fail (printf "The name or the port of the listener %s is already in use. Choose another one." .name) }}
+  {{- end }}
+  {{- $names = append $names .name }}
+  {{- $ports = append $ports (int .port) }}
+  {{- $hasTls = or $hasTls (hasSuffix "SSL" .protocol) }}
+  {{- if and .requireClientCertificates (not (hasSuffix "SSL" .protocol)) }}
+    {{- fail (printf "requireClientCertificates needs TLS. Give the listener %s the protocol SSL or SASL_SSL." .name) }}
+  {{- end }}
+  {{- if and .mechanisms (not (hasPrefix "SASL" .protocol)) }}
+    {{- fail (printf "mechanisms need SASL. Give the listener %s the protocol SASL_SSL or SASL_PLAINTEXT." .name) }}
+  {{- end }}
+  {{- $type := .type | default "" }}
+  {{- if and (eq $type "LoadBalancer") (not (contains "{id}" (.host | default ""))) }}
+    {{- fail (printf "Each broker has its own load balancer. Give the listener %s a host with {id}, such as kafka-{id}.example.com." .name) }}
+  {{- end }}
+  {{- if eq (eq $type "NodePort") (empty .nodePort) }}
+    {{- fail (printf "The listener %s needs both type: NodePort and a nodePort, such as 30092, or neither." .name) }}
+  {{- end }}
+  {{- if and .sourceRanges (ne $type "LoadBalancer") }}
+    {{- fail (printf "sourceRanges protects only load balancers. Remove it from the listener %s, or change the type." .name) }}
+  {{- end }}
+{{- end }}
+{{- /* A Secret without a use is refused too, because whoever sets it believes that it protects something. */}}
+{{- if eq $hasTls (empty .Values.tls.secretName) }}
+  {{- fail "TLS needs both tls.secretName and the protocol SSL or SASL_SSL in listeners or nodes.protocols. Set the other one." }}
+{{- end }}
+{{- if eq (contains "SASL" (join "," .Values.nodes.protocols)) (empty .Values.nodes.secretName) }}
+  {{- fail "SASL between nodes needs both nodes.secretName and SASL_SSL or SASL_PLAINTEXT in nodes.protocols. Set the other one." }}
 {{- end }}
 {{- end }}

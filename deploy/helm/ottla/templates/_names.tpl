@@ -1,5 +1,5 @@
 {{- define "ottla.name" -}}
-{{ contains "ottla" .Release.Name | ternary .Release.Name (printf "%s-ottla" .Release.Name) }}
+{{ .Values.fullnameOverride | default (contains "ottla" .Release.Name | ternary .Release.Name (printf "%s-ottla" .Release.Name)) }}
 {{- end }}
 
 {{/* The domain of the pods. It has the namespace, so that clients in other namespaces resolve it. */}}
@@ -26,10 +26,6 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* The values that a volume belongs to. Volumes store this text, so its form must never change. */}}
 {{- define "ottla.quorum" -}}
 clusterId={{ include "ottla.clusterId" . }} controllers.count={{ .Values.controllers.count }} controllers.separate={{ .Values.controllers.separate }}
-{{- end }}
-
-{{- define "ottla.protocol" -}}
-{{ if .Values.sasl.nodesSecretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
 {{/* The label `job` in Prometheus. */}}

@@ -1,8 +1,21 @@
 {{- /* A rollback runs the hooks of the older revision. So each revision has them, and they ask the cluster for their work. */}}
 {{- $hooks := dict "before-change" "pre-upgrade,pre-rollback" "after-change" "post-upgrade,post-rollback" }}
-{{- if .Values.sasl.usersSecretName }}
+{{- if or .Values.users .Values.topics .Values.acls.rules }}
   {{- $_ := set $hooks "after-change" "post-install,post-upgrade,post-rollback" }}
 {{- end }}
+---
+# The files of the new release, for the hook that checks them before they replace those of the running one.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "ottla.name" . }}-before-change
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ get $hooks "before-change" }}
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+data: {{- include "ottla.files" . | nindent 2 }}
 {{- range $script, $events := $hooks }}
 ---
 apiVersion: batch/v1

@@ -11,26 +11,33 @@ spec:
       {{- include "ottla.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 9091}, {port: 9092}, {port: 9093}]
-      from:
+    - from:
         - podSelector:
             matchLabels:
               {{- include "ottla.selector" . | nindent 14 }}
-    {{- $open := dict "9092" .Values.networkPolicy.clients "9404" .Values.networkPolicy.metrics }}
-    {{- if ne .Values.external.type "None" }}
-      {{- if and .Values.networkPolicy.clients (not .Values.networkPolicy.external) }}
-        {{- fail "All pods could avoid networkPolicy.clients through the external port. Set networkPolicy.external, too." }}
+    {{- $open := dict "9404" .Values.networkPolicy.metrics }}
+    {{- $restricted := "" }}
+    {{- $anonymous := "" }}
+    {{- range .Values.listeners }}
+      {{- $_ := set $open (toString .port) .peers }}
+      {{- if .peers }}
+        {{- $restricted = .name }}
+      {{- else if not (or .requireClientCertificates (hasPrefix "SASL" .protocol)) }}
+        {{- $anonymous = .name }}
       {{- end }}
-      {{- $_ := set $open "9094" .Values.networkPolicy.external }}
     {{- end }}
+    {{- if and $restricted $anonymous }}
+      {{- fail (printf "All pods could avoid the peers of the listener %s through %s. Give that one peers, too." $restricted $anonymous) }}
+    {{- end }}
+    {{- $firstPeers := (first .Values.listeners).peers }}
     {{- if .Values.console.service }}
-      {{- if and .Values.networkPolicy.clients (not .Values.networkPolicy.console) }}
-        {{- fail "All pods could avoid networkPolicy.clients through the console. Set networkPolicy.console, too." }}
+      {{- if and $firstPeers (not .Values.networkPolicy.console) }}
+        {{- fail "All pods could avoid the peers of the first listener through the console. Set networkPolicy.console, too." }}
       {{- end }}
       {{- $_ := set $open "9405" .Values.networkPolicy.console }}
     {{- end }}
     {{- if .Values.schemaRegistry.enabled }}
-      {{- $_ := set $open "8081" .Values.networkPolicy.clients }}
+      {{- $_ := set $open "8081" $firstPeers }}
     {{- end }}
     {{- range $port, $peers := $open }}
     - ports: [{port: {{ $port }}}]

@@ -3,6 +3,7 @@
 {{- $isBroker := eq $component "broker" }}
 {{- $name := print (include "ottla.name" .) ($isBroker | ternary "" "-controller") }}
 {{- $own := $isBroker | ternary .Values .Values.controllers }}
+{{- $replicas := $isBroker | ternary .Values.replicas .Values.controllers.count }}
 {{- $selector := set (include "ottla.selector" . | fromYaml) "app.kubernetes.io/component" $component }}
 ---
 apiVersion: apps/v1
@@ -11,9 +12,11 @@ metadata:
   name: {{ $name }}
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
+  # The admission policy accepts only this number of replicas.
+  annotations: {ottla-replicas: {{ quote $replicas }}}
 spec:
   serviceName: {{ include "ottla.name" . }}-nodes
-  replicas: {{ $isBroker | ternary .Values.replicas .Values.controllers.count }}
+  replicas: {{ $replicas }}
   # No pod becomes ready without a quorum, so none may wait for another one.
   podManagementPolicy: Parallel
   selector:
@@ -21,7 +24,7 @@ spec:
   template:
     metadata:
       labels: {{ merge (dict "ottla-node" "true") $selector .Values.podLabels | toJson }}
-      {{- $scripts := print (.Files.Get "scripts/start") (.Files.Get "scripts/library") | sha256sum }}
+      {{- $scripts := print (.Files.Get "scripts/start") (.Files.Get "scripts/configure") (.Files.Get "scripts/library") | sha256sum }}
       {{- $annotations := dict "checksum/scripts" $scripts "ottla-settings" (include "ottla.properties" .) }}
       annotations: {{ merge $annotations .Values.podAnnotations | toJson }}
     spec:
@@ -29,14 +32,14 @@ spec:
       serviceAccountName: {{ include "ottla.name" . }}
       # Time to move the leaders away, and to write the logs to disk.
       terminationGracePeriodSeconds: 300
+      {{- $affinity := deepCopy .Values.affinity }}
       {{- if .Values.placement.separateMachines }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{ toJson $selector }}
+        {{- $anti := $affinity.podAntiAffinity | default dict }}
+        {{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+        {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+        {{- $_ := set $affinity "podAntiAffinity" (set $anti $required (append (get $anti $required | default list) $rule)) }}
       {{- end }}
+      affinity: {{ toJson $affinity }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -49,48 +52,24 @@ spec:
           command: [/chart/start]
           ports:
             {{- if $isBroker }}
-            - {name: internal, containerPort: 9091}
-            - {name: clients, containerPort: 9092}
-            - {name: external, containerPort: 9094}
+            {{- range .Values.listeners }}
+            - {name: {{ quote .name }}, containerPort: {{ .port }}}
+            {{- end }}
             - {name: console, containerPort: 9405}
             {{- if .Values.schemaRegistry.enabled }}
             - {name: registry, containerPort: 8081}
             {{- end }}
             {{- end }}
-            - {name: controller, containerPort: 9093}
             - {name: metrics, containerPort: 9404}
           env:
-            {{- include "ottla.env" . | nindent 12 }}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             # In a plain value, Kubernetes would replace $(NAME) and $$.
             - {name: SETTINGS, valueFrom: {fieldRef: {fieldPath: "metadata.annotations['ottla-settings']"}}}
-            - {name: DOMAIN, value: {{ include "ottla.domain" . }}}
-            - {name: COMPONENT, value: {{ $component }}}
-            # The number of pods in this set that are controllers.
-            - {name: VOTERS, value: {{ and $isBroker .Values.controllers.separate | ternary 0 .Values.controllers.count | quote }}}
-            - {name: CLUSTER_ID, value: {{ include "ottla.clusterId" . | quote }}}
             - {name: QUORUM, value: {{ include "ottla.quorum" . | quote }}}
-            - {name: SUPER_USERS, value: "{{ range .Values.acls.superUsers }}User:{{ . }};{{ end }}"}
             {{- if and $isBroker .Values.placement.racksFromZones }}
             - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             {{- end }}
-            {{- if and $isBroker (ne .Values.external.type "None") }}
-            {{- with .Values.external.host }}
-            - {name: EXTERNAL_HOST, value: {{ quote . }}}
-            {{- else }}
-            - {name: EXTERNAL_HOST, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
-            {{- end }}
-            {{- if eq .Values.external.type "NodePort" }}
-            - {name: NODE_PORT, value: {{ quote .Values.external.nodePort }}}
-            {{- end }}
-            {{- end }}
-            {{- range .Values.env }}
-            - {{ toJson . }}
-            {{- end }}
-          {{- with .Values.tiering.secretName }}
-          envFrom:
-            - secretRef: {name: {{ quote . }}}
-          {{- end }}
+            {{- include "ottla.env" (list . $component) | nindent 12 }}
           startupProbe:
             httpGet: {path: /health/live, port: metrics}
             periodSeconds: 2

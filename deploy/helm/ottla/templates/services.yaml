@@ -10,10 +10,12 @@ spec:
   selector:
     {{- include "ottla.selector" . | nindent 4 }}
     app.kubernetes.io/component: broker
+  # By its name, a new port leads only to pods that already have it.
   ports:
-    - {name: clients, port: 9092}
+    {{- range .Values.listeners }}
+    - {name: {{ quote .name }}, port: {{ .port }}, targetPort: {{ quote .name }}}
+    {{- end }}
     {{- if .Values.schemaRegistry.enabled }}
-    # By its name, the port leads only to pods that already have the registry.
     - {name: registry, port: 8081, targetPort: registry}
     {{- end }}
 ---
@@ -32,9 +34,9 @@ spec:
     {{- include "ottla.selector" . | nindent 4 }}
     ottla-node: "true"
   ports:
-    - {name: internal, port: 9091}
-    - {name: clients, port: 9092}
-    - {name: controller, port: 9093}
+    {{- range include "ottla.allListeners" . | fromJsonArray }}
+    - {name: {{ quote .name }}, port: {{ .port }}}
+    {{- end }}
 {{- if .Values.console.service }}
 ---
 apiVersion: v1
@@ -52,20 +54,21 @@ spec:
   ports:
     - {name: console, port: 9405}
 {{- end }}
-{{- if ne .Values.external.type "None" }}
-{{- range $index, $id := prepend (until (int .Values.replicas) | toStrings) "bootstrap" }}
+{{- range $listener := .Values.listeners }}
+{{- if .type }}
+{{- range $index, $id := prepend (until (int $.Values.replicas) | toStrings) "bootstrap" }}
 {{- with $ }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-external-{{ $id }}
+  name: {{ $name }}-{{ $listener.name }}-{{ $id }}
   namespace: {{ quote .Release.Namespace }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
-  annotations: {{ toJson .Values.external.annotations | replace "{id}" $id }}
+  annotations: {{ $listener.annotations | default dict | toJson | replace "{id}" $id }}
 spec:
-  type: {{ .Values.external.type }}
-  {{- with .Values.external.sourceRanges }}
+  type: {{ $listener.type }}
+  {{- with $listener.sourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   # A broker may lead some partitions while it catches up with others.
@@ -77,11 +80,13 @@ spec:
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $id }}
     {{- end }}
   ports:
-    - name: external
-      port: 9094
-      {{- if eq .Values.external.type "NodePort" }}
-      nodePort: {{ add .Values.external.nodePort $index }}
+    - name: {{ quote $listener.name }}
+      port: {{ $listener.port }}
+      targetPort: {{ quote $listener.name }}
+      {{- with $listener.nodePort }}
+      nodePort: {{ add . $index }}
       {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
