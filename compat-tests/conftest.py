@@ -4,12 +4,12 @@ import itertools
 import os
 import random
 import shutil
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 
 import pytest
 
-from harness import settings
+from harness import balancing, settings
 from harness.clients.jvm import Jvm
 from harness.clients.member import Member
 from harness.disks.disk import private_mounts
@@ -251,6 +251,13 @@ def pytest_configure(config):
 
 
 # ---- around each test
+
+
+@pytest.fixture
+def tmp_path(tmp_path, request):
+    """The directory of a test. One that is marked `balances` gets it on a file system with enough room."""
+    with (balancing.roomy if request.node.get_closest_marker("balances") else nullcontext)(tmp_path) as path:
+        yield path
 
 
 def pytest_runtest_setup(item):

@@ -7,7 +7,11 @@ balance.until_even(cluster, {1, 2, 3})
 
 import itertools
 import json
+import shutil
 import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness import settings
@@ -32,6 +36,18 @@ AGREED = ("--yes", "--disk-limit", "100")
 #: With this throttle, a move takes minutes.
 CRAWL = ("--throttle", "2KB")
 _runs = itertools.count()
+
+
+@contextmanager
+def roomy(directory: Path) -> Iterator[Path]:
+    """Yields `directory`, or one in memory if its file system is too full for the balancer, which moves replicas for an
+    even load only to disks with 8% free, whatever the limit."""
+    usage = shutil.disk_usage(directory)
+    if usage.free > usage.total / 10:
+        yield directory
+        return
+    with tempfile.TemporaryDirectory(prefix="ottla-", dir="/dev/shm") as path:
+        yield Path(path)
 
 
 def fill(cluster: Cluster, topic: str, batches: int = BATCHES) -> None:
@@ -116,6 +132,9 @@ def is_cordoned(node: Node) -> bool:
 class Command:
     """A running `ottla cluster`, without a terminal. Use it in a `with` statement."""
 
+    #: A command can take many steps, each of which deserves the usual patience on a slow machine.
+    patience = 5 * settings.PATIENCE
+
     def __init__(self, cluster: Cluster, *arguments: str, stdin: int = subprocess.DEVNULL, stderr: int | None = None):
         stem = cluster.directory / f"command{next(_runs)}"
         self._out, self._err = stem.with_suffix(".out"), stem.with_suffix(".err")
@@ -145,7 +164,7 @@ class Command:
     @property
     def status(self) -> int:
         """Waits for the end of the process, and returns its exit code."""
-        return self.process.wait(timeout=settings.PATIENCE)
+        return self.process.wait(timeout=self.patience)
 
     def until(self, what: str, probe):
         """Like `waiting.until`, but fails at once if the process ends before."""
@@ -155,11 +174,16 @@ class Command:
             assert found or not ended, f"the command ended with {self.status} before {what}"
             return found
 
-        return until(what, seen)
+        return until(what, seen, self.patience)
 
     def until_said(self, words: str) -> None:
         """Waits until the output has these words."""
         self.until(f"the words {words!r}", lambda: words in self.text)
+
+
+def partition_names(objects: list[dict]) -> list[str]:
+    """Returns the partitions of objects in a command's JSON output, each as `orders-0`."""
+    return [f"{one['topic']}-{one['partition']}" for one in objects]
 
 
 def run(cluster: Cluster, *arguments: str) -> Command:

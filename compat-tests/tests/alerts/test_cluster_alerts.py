@@ -9,6 +9,7 @@ from harness.disks.client import Client
 from harness.nodes import view
 
 pytestmark = [
+    pytest.mark.balances,
     pytest.mark.only("ottla", reason="the alerts are for Ottla"),
     pytest.mark.long,
     pytest.mark.xdist_group("cluster-alerts"),

@@ -10,7 +10,11 @@ from harness.nodes.cluster import BROKER
 from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
-pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"), pytest.mark.long]
+pytestmark = [
+    pytest.mark.balances,
+    pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"),
+    pytest.mark.long,
+]
 
 
 def test_balance_separates_replicas_when_they_share_a_rack(new_cluster):
@@ -71,7 +75,7 @@ def test_move_costs_only_local_bytes_when_topic_is_tiered(new_cluster, tmp_path)
     tiering.offloaded(leaving, "tiered", {"min.insync.replicas": "1"}, replicas=[[4]])
     done = run(cluster, "drain", "4", "--json", *AGREED)
     assert done.status == 0
-    [move] = [move for move in done.json["plan"]["moves"] if move["partition"] == "tiered-0"]
+    [move] = [move for move in done.json["plan"]["moves"] if (move["topic"], move["partition"]) == ("tiered", 0)]
     assert move["bytes"] == tiering.BATCH_BYTES
     until("the new replica", lambda: balance.places(cluster)["tiered", 0] == set(move["to"]))
     leader = cluster.nodes[move["to"][0]]

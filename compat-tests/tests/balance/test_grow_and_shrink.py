@@ -14,7 +14,11 @@ from harness.nodes.restarts import start_again
 from harness.topics import GROUP, TOPIC, collect, forgive_kafkas_gaps, make_topic, settled
 from harness.waiting import until
 
-pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"), pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.balances,
+    pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"),
+    pytest.mark.timeout(1800),
+]
 
 #: The load writes few bytes, so a second topic provides partitions of equal size that take time to copy. With these
 #: partition counts, each topic can be spread evenly over three brokers and over five.

@@ -15,7 +15,7 @@ from harness.waiting import until
 from harness.wire import requests
 from harness.wire.raw import build_batch
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka has no balancer")
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="Kafka has no balancer")]
 
 PROPERTIES = balancing.PROPERTIES | {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}
 OUTAGES = "ottla.state.local.balancer.outages"
@@ -66,11 +66,22 @@ def test_setting_heals_when_a_dir_and_a_broker_have_failed(degraded):
 def test_balance_heals_when_a_dir_has_failed(degraded):
     done = run(degraded, "balance", "--json", *AGREED)
     assert done.status == 0 and "scratch" in done.json["plan"]["problems"][0]
-    lost = {move["partition"] for move in done.json["plan"]["moves"] if move["reason"] == "lost"}
-    assert lost == {f"{TOPIC}-0", f"{TOPIC}-1"}
+    lost = {(move["topic"], move["partition"]) for move in done.json["plan"]["moves"] if move["reason"] == "lost"}
+    assert lost == {(TOPIC, 0), (TOPIC, 1)}
     until_whole(degraded, 3)
     drained = run(degraded, "drain", "3", *AGREED)
     assert drained.status == 1 and "It still has scratch-0." in drained.text
+
+
+@pytest.mark.long
+def test_rebuilds_on_the_same_broker_when_the_failed_dir_is_removed(degraded):
+    victim = degraded.nodes[3]
+    victim.terminate()
+    victim.overrides["log.dirs"] = str(victim.data)
+    victim.configure()
+    start_again(victim)
+    until_whole(degraded, 3)
+    assert [3 in p.isr for p in partitions(degraded)].count(True) == 3
 
 
 @pytest.mark.long
@@ -151,11 +162,16 @@ def test_drain_makes_one_copy_when_two_are_lost(new_cluster):
     kill(cluster, 4)
     kill(cluster, 5)
     done = run(cluster, "drain", "4", "5", *AGREED)
-    assert done.status == 1 and "all possible copies are made" in done.text
+    assert done.status == 1 and "only 2 of the brokers can take replicas" in done.text
     assert [p.isr for p in partitions(cluster)] == [(2, 3)]
-    # The continuous balancer adopts the move that cannot complete. That move must not keep commands from finishing.
+    # The move that cannot complete keeps neither the continuous balancer nor commands from their work.
+    make_topic_at(cluster, "uneven", {index: [2] for index in range(6)})
     configure(cluster, enable="true", broker_timeout_ms="1000")
-    until("the adoption", lambda: balance.throttles(cluster))
+    uneven = lambda: [p for (topic, _), p in balance.layout(cluster).items() if topic == "uneven"]
+    until("a replica on the other broker", lambda: any(p.replicas == (3,) for p in uneven()))
+    assert f"The move of {TOPIC}-0 has made all possible copies" in cluster.nodes[2].log
+    configure(cluster, enable="false")
+    balance.until_no_throttle(cluster)
     done = run(cluster, "set-replication-factor", "other", "1", *AGREED)
     assert done.status == 0 and "Paused" not in done.text
     assert run(cluster, "set-replication-factor", TOPIC, "2", *AGREED).status == 0

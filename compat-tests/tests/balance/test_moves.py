@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from harness import balancing
-from harness.balancing import AGREED, CRAWL, TOPIC, Command, run
+from harness.balancing import AGREED, CRAWL, TOPIC, Command, partition_names, run
 from harness.checks import balance
 from harness.nodes import view
 from harness.nodes.placement import make_topic_at, until_led
@@ -13,7 +13,7 @@ from harness.nodes.restarts import start_again
 from harness.topics import reassign
 from harness.waiting import until
 
-pytestmark = pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")]
 
 #: The controller is node 1.
 BROKERS = {2, 3, 4}
@@ -35,7 +35,7 @@ def crawling(cluster, command: Command) -> dict:
 def finish(cluster) -> None:
     """Runs `balance` to completion, and checks the result."""
     done = run(cluster, "balance", "--json", *AGREED)
-    assert (done.status, done.json["result"]) == (0, "done")
+    assert (done.status, done.json["applied"]) == (0, True)
     assert not balance.moves(cluster)
     balance.until_even(cluster, BROKERS)
     balance.until_no_throttle(cluster)
@@ -55,7 +55,7 @@ def test_balance_goes_on_when_repeated_after_ctrl_c(cluster):
     with Command(cluster, "balance", "--json", *AGREED, *CRAWL) as command:
         crawling(cluster, command)
         command.process.send_signal(signal.SIGINT)
-        assert (command.status, command.json["result"]) == (130, "interrupted")
+        assert (command.status, command.json["interrupted"]) == (130, True)
     assert not balance.moves(cluster)
     balance.until_no_throttle(cluster)
     until("the old replicas", lambda: balance.places(cluster) == before)
@@ -85,7 +85,7 @@ def test_balance_ends_when_kafkas_api_cancels_its_moves(cluster):
         running = crawling(cluster, command)
         assert [move["AddingReplicas"] for move in running.values()] == [[4], [4]]
         shown = run(cluster, "status", "--json").json["moves"]
-        assert {move["partition"] for move in shown} == {f"{topic}-{index}" for topic, index in running}
+        assert {(move["topic"], move["partition"]) for move in shown} == set(running)
         assert all(move["bytes_left"] > 0 and 4 in move["to"] and 4 not in move["from"] for move in shown)
         reassign(cluster, TOPIC, {index: None for _, index in running})
         assert command.status == 1 and "cancel" in command.text
@@ -143,6 +143,7 @@ def test_balance_pauses_when_a_broker_goes_down(cluster):
     balancing.check_records(cluster)
 
 
+@pytest.mark.long
 def test_only_drain_moves_replicas_when_broker_is_dead(new_cluster):
     cluster = new_cluster("3", overrides=balancing.PROPERTIES).start()
     balancing.spread(cluster, cluster.brokers)
@@ -156,11 +157,14 @@ def test_only_drain_moves_replicas_when_broker_is_dead(new_cluster):
     status = run(cluster, "status", "--json")
     assert (status.status, status.json["healthy"]) == (3, False) and status.json["problems"]
     assert [broker["id"] for broker in status.json["brokers"] if broker["state"] == "down"] == [dead.number]
-    assert set(status.json["partitions"]["under_replicated"]) == hit
+    assert set(partition_names(status.json["under_replicated_partitions"])) == hit
     refused = run(cluster, "balance", "--json", *AGREED)
     assert refused.status == 1 and str(dead.number) in refused.json["error"] and not balance.moves(cluster)
 
-    assert run(cluster, "drain", str(dead.number), *AGREED).status == 0
+    drained = run(cluster, "drain", str(dead.number), "--json", *AGREED)
+    plan = drained.json["plan"]
+    sizes = [load["bytes"] for load in plan["before"] + plan["after"] if load["id"] == dead.number]
+    assert drained.status == 0 and sizes == [plan["bytes"], 0] and plan["bytes"] > 0
     balance.until_even(cluster, others)
     balance.until_no_throttle(cluster)
     balancing.check_records(cluster)
@@ -177,8 +181,8 @@ def test_status_names_partitions_when_they_are_unusable(cluster):
     until_led(cluster, "single", 0, -1)
     until_led(cluster, "strict", 0, 2, {2})
     status = run(cluster, "status", "--json")
-    assert status.status == 3 and status.json["partitions"]["offline"] == ["single-0"]
-    assert "strict-0" in status.json["partitions"]["below_minimum"]
+    assert status.status == 3 and status.json["offline_partitions"] == [{"topic": "single", "partition": 0}]
+    assert "strict-0" in partition_names(status.json["below_minimum_partitions"])
     refused = run(cluster, "drain", "4", "--json", *AGREED)
     assert refused.status == 1 and "single" in refused.json["error"] and not balance.moves(cluster)
 
@@ -216,7 +220,7 @@ def test_status_describes_brokers_when_quorum_is_lost(new_cluster):
     status = run(cluster, "status", "--json")
     assert (status.status, status.json["quorum"]) == (3, None) and "controller" in status.json["problems"][0]
     assert [broker["id"] for broker in status.json["brokers"] if broker["state"] == "running"] == [alive]
-    assert len(status.json["partitions"]["offline"]) == 4
+    assert len(status.json["offline_partitions"]) == 4
     assert run(cluster, "can-stop", str(alive)).status == 3
     refused = run(cluster, "balance", *AGREED)
     assert refused.status == 1 and "No active controller" in refused.text

@@ -16,7 +16,7 @@ from harness.nodes.certificates import trust_store
 from harness.nodes.secure_cluster import USERS
 from harness.waiting import until
 
-pytestmark = [pytest.mark.only("ottla", reason="the balancer is Ottla's own"), pytest.mark.long]
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="the balancer is Ottla's own"), pytest.mark.long]
 
 CLUSTER, TOPICS = ("cluster", "kafka-cluster"), ("topic", "*")
 #: The permissions that docs/balancing.md lists.

@@ -14,13 +14,23 @@ from harness.nodes.cluster import Cluster
 from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
-pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"), pytest.mark.xdist_group("balance")]
+pytestmark = [
+    pytest.mark.balances,
+    pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"),
+    pytest.mark.xdist_group("balance"),
+]
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory):
+def directory(tmp_path_factory):
+    with balancing.roomy(tmp_path_factory.mktemp("lopsided")) as path:
+        yield path
+
+
+@pytest.fixture(scope="module")
+def shared(directory):
     """Three nodes. Only broker 3 may stop, and it has too few replicas."""
-    cluster = Cluster(tmp_path_factory.mktemp("lopsided"), "3", overrides=balancing.PROPERTIES)
+    cluster = Cluster(directory, "3", overrides=balancing.PROPERTIES)
     try:
         balancing.lopsided(cluster.start())
         make_topic_at(cluster, "single", {0: [1]}, min_insync_replicas="1")
@@ -45,7 +55,8 @@ def test_status_agrees_with_admin_api_when_healthy(cluster):
     status, (replicas, leaders) = done.json, balance.counts(cluster)
     assert (done.status, status["healthy"], status["problems"], status["moves"]) == (0, True, [], [])
     assert status["cluster_id"] == cluster.cluster_id
-    assert status["partitions"] == {"total": 9, "offline": [], "below_minimum": [], "under_replicated": []}
+    assert status["partition_count"] == 9
+    assert not any(status[f"{state}_partitions"] for state in ("offline", "below_minimum", "under_replicated"))
     assert [voter["id"] for voter in status["quorum"]["voters"] if voter["current"]] == [1, 2, 3]
     for node, broker in zip(cluster.brokers, status["brokers"], strict=True):
         [(path, log_dir)] = balance.log_dirs(node).items()
@@ -56,8 +67,8 @@ def test_status_agrees_with_admin_api_when_healthy(cluster):
             "rack": None,
             "address": node.bootstrap,
             "state": "running",
-            "replicas": replicas[node.number],
-            "leaders": leaders[node.number],
+            "replica_count": replicas[node.number],
+            "leader_count": leaders[node.number],
             "bytes": sum(balance.sizes(log_dir).values()),
         }
 
@@ -70,27 +81,27 @@ def test_status_names_each_broker_when_printed_as_text(cluster):
 @pytest.mark.parametrize(("broker", "endangered"), [(1, "single"), (2, "strict")])
 def test_can_stop_says_no_when_a_partition_needs_broker(cluster, broker, endangered):
     done = run(cluster, "--json", "can-stop", str(broker))
-    assert (done.status, done.json["broker"], done.json["safe"]) == (3, broker, False)
+    assert (done.status, done.json["id"], done.json["safe"]) == (3, broker, False)
     assert endangered in " ".join(done.json["reasons"])
     assert any(reason.startswith("Waiting does not help") and endangered in reason for reason in done.json["reasons"])
 
 
 def test_can_stop_says_yes_when_other_replicas_suffice(cluster):
     done = run(cluster, "--json", "can-stop", "3")
-    assert (done.status, done.json) == (0, {"broker": 3, "safe": True, "reasons": []})
+    assert (done.status, done.json) == (0, {"id": 3, "safe": True, "reasons": []})
 
 
 def test_balance_only_plans_when_run_is_dry(cluster):
     done = run(cluster, "balance", "--dry-run", "--json", *AGREED)
-    assert (done.status, done.json["result"]) == (0, "planned")
+    assert (done.status, done.json["applied"]) == (0, False)
     plan, (replicas, _) = done.json["plan"], balance.counts(cluster)
-    assert {load["broker"]: load["replicas"] for load in plan["before"]} == replicas
-    assert [(load["replicas"], load["leaders"]) for load in plan["after"]] == [(6, 3)] * 3
+    assert {load["id"]: load["replica_count"] for load in plan["before"]} == replicas
+    assert [(load["replica_count"], load["leader_count"]) for load in plan["after"]] == [(6, 3)] * 3
     sizes = balance.sizes(balance.log_dirs(cluster.nodes[1])[str(cluster.nodes[1].data)])
     for move in plan["moves"]:
-        topic, _, index = move["partition"].rpartition("-")
-        assert tuple(move["from"]) == balance.layout(cluster)[topic, int(index)].replicas
-        assert move["bytes"] == sizes[topic, int(index)] * len(set(move["to"]) - set(move["from"]))
+        at = move["topic"], move["partition"]
+        assert tuple(move["from"]) == balance.layout(cluster)[at].replicas
+        assert move["bytes"] == sizes[at] * len(set(move["to"]) - set(move["from"]))
     assert plan["bytes"] == 4 * sizes[TOPIC, 0] and plan["problems"] == []
 
 

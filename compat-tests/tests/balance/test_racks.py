@@ -11,7 +11,7 @@ from harness.checks import balance
 from harness.nodes.placement import make_topic_at
 from harness.waiting import until
 
-pytestmark = pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own")]
 
 SET = "set-replication-factor"
 
@@ -34,7 +34,8 @@ def test_drain_gives_up_a_rack_only_when_it_is_allowed(cluster):
     assert refused.status == 1 and "2 would not survive the loss of that rack" in refused.text
     assert places(cluster) == [{2, 4}, {3, 4}] and not balancing.is_cordoned(cluster.nodes[4])
     done = run(cluster, "drain", "4", "--json", "--allow-fewer-racks", *AGREED)
-    assert done.status == 0 and done.json["plan"]["fewer_racks"] == {"partitions": 2, "offline": 2, "below_minimum": 0}
+    counts = {"partition_count": 2, "offline_count": 2, "below_minimum_count": 0}
+    assert done.status == 0 and done.json["plan"]["fewer_racks"] == counts
     assert places(cluster) == [{2, 3}] * 2
 
 

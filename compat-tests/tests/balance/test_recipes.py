@@ -14,7 +14,7 @@ from harness.recipes import recipe, restart, run, running, shell
 from harness.topics import collect, make_topic, settled
 from harness.waiting import until
 
-pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="the recipes use Ottla's own commands")]
 
 
 def start(node, line: str) -> None:

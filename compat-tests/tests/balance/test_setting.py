@@ -13,7 +13,7 @@ from harness.nodes.restarts import start_again
 from harness.ports import free_port
 from harness.waiting import until
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka has no balancer")
+pytestmark = [pytest.mark.balances, pytest.mark.only("ottla", reason="Kafka has no balancer")]
 
 #: The balancer checks the cluster often. It ignores disk usage, because all nodes share the disk with other programs.
 PROPERTIES = balancing.PROPERTIES | {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.only("ottla", reason="Kafka does not repair corrupted 
 SNAPSHOTS = "corrupt-snapshot-running,corrupt-snapshot-stopped"
 
 
+@pytest.mark.long
 def test_heals_in_one_round_of_each_kind(run_campaign):
     """Corrupts twelve partitions and three of the node's own files, while it runs and while it is stopped, and then one
     of RocksDB's files."""

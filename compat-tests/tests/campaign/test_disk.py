@@ -40,7 +40,7 @@ def test_control_loses_records_when_the_journal_is_not_replayed(new_campaign):
     [
         Plan("power-cut,kill-and-cut,restart-and-cut,cut-in-recovery,failed-sync", in_order=True, nodes="1", fs="xfs"),
         Plan("lost-files,failed-sync,power-cut-all", in_order=True),
-        Plan("cut-all-in-recovery", fs="xfs", fsync="always"),
+        pytest.param(Plan("cut-all-in-recovery", fs="xfs", fsync="always"), marks=LONG),
         pytest.param(Plan("disk", seed=2, nodes="1"), marks=LONG),
         pytest.param(Plan(EACH_ONCE, seed=2, fs="xfs"), marks=LONG),
     ],

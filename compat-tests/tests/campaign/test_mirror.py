@@ -18,6 +18,7 @@ def interrupted(outcome) -> set[str]:
     return {name.split()[-1] for name in outcome.figures if name.startswith("interrupted steps")}
 
 
+@pytest.mark.long
 def test_cuts_over_and_fails_back_when_a_leader_is_killed(run_campaign):
     assert interrupted(run_campaign(Plan(f"{CUTOVERS},kill", in_order=True, aim="switch"))) == {"stop", "drain"}
 

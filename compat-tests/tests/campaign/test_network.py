@@ -12,6 +12,7 @@ from harness.disks.client import TRANSACTION
 from harness.waiting import until
 
 pytestmark = [
+    pytest.mark.balances,
     pytest.mark.root("each node has its own network namespace"),
     pytest.mark.only("ottla", reason="the campaign needs the balancer, and leaders that resign when unreachable"),
     pytest.mark.timeout(1800),
@@ -25,6 +26,7 @@ SHAPES = {
 }
 
 
+@pytest.mark.long
 def test_finds_no_anomaly_in_a_few_rounds(run_campaign):
     run_campaign(Plan("one-way-link,clock-step,slow-dns", in_order=True, seconds=2))
 

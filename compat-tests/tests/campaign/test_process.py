@@ -15,7 +15,8 @@ LONG = pytest.mark.long
 @pytest.mark.parametrize(
     "plan",
     [
-        pytest.param(Plan("kill-coordinator,kill-and-start", seconds=0.1), id="kills"),
+        pytest.param(Plan("kill-and-start", seconds=0.1), id="kill"),
+        pytest.param(Plan("kill-coordinator,kill-and-start", seconds=0.1), id="kills", marks=LONG),
         pytest.param(
             Plan("kill-leader,kill-controller", seed=2, seconds=0.1, nodes="3+2"), id="separate_controllers", marks=LONG
         ),

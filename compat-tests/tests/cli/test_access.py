@@ -43,7 +43,7 @@ def until_listed(admin: Ottla, *args: str, count: int) -> list[dict]:
 def test_creates_changes_and_deletes_a_user(admin, secured):
     admin.run("user", "create", "carol", input="first\n")
     until_accepted(secured, "carol", "first", [True, True])
-    assert {"name": "carol", "mechanisms": list(sasl.SCRAM)} in admin.json("users", "ls")
+    assert {"user": "carol", "mechanisms": list(sasl.SCRAM)} in admin.json("users", "ls")
     assert "set-password" in admin.error("user", "create", "carol", input="other\n")
     assert "Did you mean carol?" in admin.error("user", "set-password", "carl", input="other\n")
     assert "no password" in admin.error("user", "set-password", "carol")
@@ -82,7 +82,7 @@ def test_allows_denies_and_deletes(admin, secured):
     admin.run("user", "create", "erin", input="secret")
     until_accepted(secured, "erin", "secret", [True, True])
     erin = as_user(secured, "erin", "secret")
-    sees = lambda names: until(f"{names}", lambda: [it["name"] for it in erin.json("topic", "list")] == names)
+    sees = lambda names: until(f"{names}", lambda: [it["topic"] for it in erin.json("topic", "list")] == names)
     admin.run("topic", "create", "hr.pay", "hr.news")
     assert "Check the ACLs" in erin.error("topic", "describe", "hr.pay")
     admin.run("acl", "create", "--principal", "erin", "--operation", "read,describe", "--topic", "hr.", "--prefixed")
@@ -91,7 +91,8 @@ def test_allows_denies_and_deletes(admin, secured):
     admin.run("acl", "create", "--principal", "erin", "--deny", "--operation", "all", "--topic", "hr.pay")
     sees(["hr.news"])
     [denial] = until_listed(admin, "--principal", "erin", "--deny", count=1)
-    assert (denial["operation"], denial["name"], denial["pattern"], denial["host"]) == ("All", "hr.pay", "literal", "*")
+    fields = ("operation", "resource_name", "pattern_type", "host")
+    assert [denial[field] for field in fields] == ["All", "hr.pay", "literal", "*"]
 
     refused = admin.run("acl", "delete", "--principal", "erin", code=1)
     assert refused.stdout.count("User:erin") == 3 and "--yes" in refused.stderr
@@ -99,6 +100,25 @@ def test_allows_denies_and_deletes(admin, secured):
     sees(["hr.news", "hr.pay"])
     admin.run("acl", "delete", "--principal", "erin", "--yes")
     sees([])
+
+
+def test_warns_when_a_change_can_lock_its_caller_out(admin, secured):
+    admin.run("user", "create", "fay", input="secret")
+    until_accepted(secured, "fay", "secret", [True, True])
+    fay, alter = as_user(secured, "fay", "secret"), ("--cluster", "--operation", "alter")
+    # The first ACL of the cluster would end the effect of allow.everyone.if.no.acl.found.
+    refused = admin.run("acl", "create", "--principal", "fay", *alter, code=1)
+    assert "away from you" in refused.stdout and "--yes" in refused.stderr
+    admin.run("acl", "create", "--principal", "fay", *alter, "--yes")
+    until_listed(admin, "--cluster", count=1)
+    assert "away from you" not in fay.run("acl", "create", "--principal", "gus", *alter).stdout
+    until_listed(admin, "--cluster", count=2)
+    assert "away from you" not in fay.run("acl", "delete", "--principal", "gus", "--dry-run").stdout
+    assert "away from you" in fay.run("acl", "delete", "--principal", "fay", "--dry-run").stdout
+    assert "away from you" in fay.run("acl", "create", "--principal", "*", "--deny", *alter, code=1).stdout
+    assert "your own user" in fay.run("user", "delete", "fay", "--dry-run").stdout
+    assert "your own user" not in admin.run("user", "delete", "fay", "--dry-run").stdout
+    assert len(admin.json("acl", "delete", "--cluster", "--yes")["acls"]) == 2
 
 
 def test_names_the_remedy_when_an_acl_is_incomplete(admin, ottla):

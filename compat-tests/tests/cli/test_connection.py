@@ -45,7 +45,7 @@ def ottla() -> Ottla:
 
 
 def reaches(ottla: Ottla, *args, **options) -> bool:
-    return "marker" in [topic["name"] for topic in ottla.json("topic", "list", *args, **options)]
+    return "marker" in [topic["topic"] for topic in ottla.json("topic", "list", *args, **options)]
 
 
 def create_profile(ottla: Ottla, secured, name: str = "prod"):
@@ -131,9 +131,9 @@ def test_stores_a_private_profile_and_hides_its_secrets(ottla, secured):
     assert reaches(ottla, "--profile", "prod") and reaches(ottla, env={"OTTLA_PROFILE": "prod"})
     ottla.run("profile", "use", "prod")
     assert reaches(ottla)
-    listed = {"name": "prod", "selected": True, "brokers": secured.tls_bootstrap, "user": "ann"}
+    listed = {"profile": "prod", "selected": True, "bootstrap_servers": secured.tls_bootstrap, "user": "ann"}
     assert ottla.json("profile", "list") == [listed]
-    assert ottla.json("profile", "show")["properties"]["sasl.jaas.config"] == "[hidden]"
+    assert ottla.json("profile", "show")["configs"]["sasl.jaas.config"] == "[hidden]"
     shown = ottla.run("profile", "show", "prod").stdout
     assert "security.protocol=SASL_SSL" in shown and "#d=" not in shown
     assert "already exists" in ottla.error("profile", "create", "prod")

@@ -34,8 +34,8 @@ def test_writes_a_private_archive_when_the_file_is_new(ottla, topic, tmp_path):
     name, file = topic(config={"retention.ms": "123456"}), tmp_path / "bundle.tar.gz"
     files = bundle(ottla, file)
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
-    [described] = [one for one in json.loads(files["topics.json"]) if one["name"] == name]
-    assert described["config"]["retention.ms"] == "123456"
+    [described] = [one for one in json.loads(files["topics.json"]) if one["topic"] == name]
+    assert described["configs"]["retention.ms"] == "123456"
     assert json.loads(files["nodes/1/config.json"])["node.id"] == "1"
     assert json.loads(files["status.json"])["brokers"][0]["state"] == "running"
     if settings.TARGET == "kafka":

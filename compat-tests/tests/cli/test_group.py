@@ -37,7 +37,7 @@ def describe(ottla, name: str) -> dict:
 @pytest.mark.parametrize("kind", ["classic", "consumer", "streams"])
 def test_shows_members_lag_and_diagnosis(ottla, group, orders, kind):
     assert [group.commit((orders, index), offset) for index, offset in ((0, 3), (1, 10))] == [0, 0]
-    group.client.topic_names[ottla.json("topic", "describe", orders)["id"]] = orders
+    group.client.topic_names[ottla.json("topic", "describe", orders)["topic_id"]] = orders
     if kind == "classic":
         member = Classic(group, orders).join()
     else:
@@ -45,12 +45,12 @@ def test_shows_members_lag_and_diagnosis(ottla, group, orders, kind):
     until("the assignment", lambda: (member.beat(), len(member.owned) == 2)[1])
     member.beat()
     found = describe(ottla, group.name)
-    assert (found["type"], found["state"], found["members"], found["lag"]) == (kind, "Stable", 1, 7)
+    assert (found["type"], found["state"], found["member_count"], found["lag"]) == (kind, "Stable", 1, 7)
     assert [(it["offset"], it["end_offset"], it["lag"]) for it in found["partitions"]] == [(3, 10, 7), (10, 10, 0)]
-    [assignment] = found["assignments"]
-    assert sorted(assignment["partitions"]) == [f"{orders}-0", f"{orders}-1"]
+    [assignment] = found["members"]
+    assert sorted((it["topic"], it["partition"]) for it in assignment["partitions"]) == [(orders, 0), (orders, 1)]
     assert found["partitions"][0]["client_id"] == assignment["client_id"]
-    [listed] = [it for it in ottla.json("groups", "ls") if it["id"] == group.name]
+    [listed] = [it for it in ottla.json("groups", "ls") if it["group"] == group.name]
     assert (listed["type"], listed["lag"]) == (kind, 7) and bool(listed["verdict"]) == IS_OTTLA
     for change in (("reset-offsets", group.name, "--to-start"), ("delete", group.name)):
         assert "Stop the group's members" in ottla.error("group", *change, "--yes")
@@ -125,10 +125,11 @@ def test_handles_a_share_group(ottla, shares, jobs):
     member = shares.join(jobs)
     found = describe(ottla, shares.name)
     assert (found["type"], found["lag"], found["partitions"][0]["offset"]) == ("share", 3, 2)
-    assert found["assignments"][0]["partitions"] == [f"{jobs}-0"]
+    assert found["members"][0]["partitions"] == [{"topic": jobs, "partition": 0}]
     member.leave()
     ottla.run("group", "reset-offsets", shares.name, "--shift-by", 1, "--yes")
     assert shares.progress(jobs)[0] == 3
+    assert [it["lag"] for it in ottla.json("group", "list") if it["group"] == shares.name] == [2]
     ottla.run("group", "delete-offsets", shares.name, "--topic", jobs, "--yes")
     assert describe(ottla, shares.name)["partitions"] == []
     ottla.run("group", "delete", shares.name, "--yes")

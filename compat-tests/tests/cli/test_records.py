@@ -36,7 +36,7 @@ def test_produces_when_options_describe_the_records(ottla, topic, read):
     ottla.run("topic", "produce", name, "--key", "k", "--tombstone", input="ignored\n")
     ottla.run("topic", "produce", name, "--format", r"%h|%k %v\n", input="x=1,y=2|key some value\n")
     result = ottla.json("topic", "produce", name, input='{"key": 7, "value": {"b": 1.10, "a": []}}\n\n')
-    assert result == {"topic": name, "records": 1, "written": [[1, 1]], "unknown": [], "not_written": []}
+    assert result == {"topic": name, "record_count": 1, "written": [[1, 1]], "unknown": [], "not_written": []}
     assert read(name) == [
         (b"k", b"two\nlines", [("a", b"1=2"), ("b", None)]),
         *[(None, value, None) for value in (b"plain", b"", b"last")],
@@ -69,7 +69,7 @@ def test_copies_exactly_when_json_lines_are_piped(ottla, broker, topic):
     rdkafka.produce(broker.bootstrap, source, records)
     done = ottla.run("topic", "consume", source, "--json", "--registry", "http://127.0.0.1:1")
     assert done.stderr.count("warning: cannot decode") == 2 and "not reachable" in done.stderr
-    assert ottla.json("topic", "produce", copy, input=done.stdout)["records"] == len(records)
+    assert ottla.json("topic", "produce", copy, input=done.stdout)["record_count"] == len(records)
 
     def contents(name):
         messages = rdkafka.read_all(broker.bootstrap, name)
@@ -77,7 +77,7 @@ def test_copies_exactly_when_json_lines_are_piped(ottla, broker, topic):
 
     assert contents(copy) == contents(source)
     assert "--repartition" in ottla.error("topic", "produce", small, "--json", input=done.stdout)
-    assert ottla.json("topic", "produce", small, "--repartition", input=done.stdout)["records"] == len(records)
+    assert ottla.json("topic", "produce", small, "--repartition", input=done.stdout)["record_count"] == len(records)
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ def test_creates_lists_and_describes_a_topic(ottla, broker, unique):
     ottla.run("topic", "create", name, "-p", 2, "-r", 1, "-c", "retention.ms=7d", "-c", "retention.bytes=10GiB")
     until("the partitions", lambda: starts(ottla, name) == [0, 0])
     fill(broker, name, 1)
-    assert {"name": name, "partitions": 2, "replicas": 1} in ottla.json("topics", "ls")
+    assert {"topic": name, "partition_count": 2, "replication_factor": 1} in ottla.json("topics", "ls")
     assert [name, "2", "1"] in [line.split() for line in ottla.run("topic", "list").stdout.splitlines()]
     topic = described(ottla, name)
     assert topic["configs"] == {"retention.ms": "604800000", "retention.bytes": str(10 << 30)}
@@ -43,7 +43,7 @@ def test_creates_lists_and_describes_a_topic(ottla, broker, unique):
     assert "2 partitions and 5 records" in text and "10 GiB" in text and "cleanup.policy" not in text
     assert ottla.json("topic", "describe", name, "--all-configs")["configs"]["cleanup.policy"] == "delete"
     assert "--if-not-exists" in ottla.error("topic", "create", name)
-    assert ottla.json("topic", "create", name, "--if-not-exists") == [{"name": name, "created": False}]
+    assert ottla.json("topic", "create", name, "--if-not-exists") == [{"topic": name, "created": False}]
 
 
 def test_names_the_remedy_when_a_name_or_a_setting_is_wrong(ottla, topic, unique):
@@ -101,7 +101,7 @@ def test_trims_by_time_by_offset_and_completely(ottla, broker, topic):
     fill(broker, name, 0)
     fill(broker, name, 1)
     preview = ottla.json("topic", "trim", name, "--before", "1h", "--dry-run")
-    assert [partition["records"] for partition in preview["partitions"]] == [3, 3]
+    assert [partition["record_count"] for partition in preview["partitions"]] == [3, 3]
     assert "--yes" in ottla.error("topic", "trim", name, "--all")
     assert starts(ottla, name) == [0, 0]
     ottla.run("topic", "trim", name, "--before-offset", 1, "--partition", 1, "--yes")
@@ -143,4 +143,4 @@ def test_previews_the_loss_before_it_deletes_topics(ottla, broker, topic, unique
     ottla.error("topic", "delete", first, "a-topic-that-does-not-exist", "--yes")
     assert starts(ottla, first) == [0]
     assert ottla.on_terminal("topic", "rm", first, second, answers=[("Delete 2 topics?", "yes")])[0] == 0
-    until("the deletion", lambda: not {first, second} & {it["name"] for it in ottla.json("topic", "list")})
+    until("the deletion", lambda: not {first, second} & {it["topic"] for it in ottla.json("topic", "list")})

@@ -125,3 +125,21 @@ def test_reports_exactly_when_a_leader_hangs_or_is_missing(new_cluster, tmp_path
     config.write_text("delivery.timeout.ms=3000\n")
     result = ottla.json("topic", "produce", "single", "x", "-p", offline, "--command-config", config, code=1)
     assert (result["unknown"], result["not_written"]) == ([], [[1, None]])
+
+
+@pytest.mark.long
+def test_skips_a_paused_broker_and_warns_when_a_change_has_timed_out(new_cluster, tmp_path):
+    cluster = new_cluster("1+2").start()
+    paused, running_broker = cluster.brokers
+    ottla = Ottla(f"{paused.bootstrap},{running_broker.bootstrap}")
+    # With these timeouts, a command that waited for the paused broker would outlast the test.
+    config = tmp_path / "client.properties"
+    keys = ("request.timeout.ms", "socket.connection.setup.timeout.ms", "socket.connection.setup.timeout.max.ms")
+    config.write_text("".join(f"{key}=3600000\n" for key in keys))
+    paused.pause()
+    assert ottla.json("topic", "list", "--command-config", config) == []
+    paused.resume()
+    [controller] = cluster.controllers
+    controller.pause()
+    assert "can still take effect" in ottla.error("topic", "create", "late", "-r", 1)
+    controller.resume()

@@ -13,6 +13,8 @@ Ottla returns 0, because enough replicas had committed the batch.
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from harness import settings
 from harness.nodes.view import TOPIC_CONFIGS, config_by, configure, partitions_by, unregister, until_whole
 from harness.topics import make_topic
@@ -106,6 +108,7 @@ def test_follower_lags_after_the_append(new_cluster):
     pair.check_all_in_sync()
 
 
+@pytest.mark.long
 def test_min_insync_replicas_is_raised_after_the_append(new_cluster):
     """min.insync.replicas is raised while all replicas are in sync. Then the controller removes the follower from the
     ISR."""

@@ -159,6 +159,7 @@ def test_eligible_leader_replicas(frail, tools):
     t.check("eligible-leaders")
 
 
+@pytest.mark.long
 def test_replica_stays_eligible_after_a_clean_stop(frail, tools):
     """A restarted eligible replica sends the broker epoch of its previous run after a clean shutdown, but not after
     kill -9 (KIP-966). It can therefore lead after a clean shutdown, whereas after kill -9 it is no longer eligible."""
@@ -310,6 +311,7 @@ def test_reassignment_in_progress(three, reassigning, tmp_path, plan_file):
     t.check("reassignment-in-flight")
 
 
+@pytest.mark.long
 def test_reassigns_with_a_dead_broker_and_by_controllers(frail, reassigning, plan_file):
     """A follower cannot catch up with a dead leader, so the reassignment stays in progress."""
     t = Transcript(frail, reassigning)

@@ -52,6 +52,7 @@ class Transfers:
             self.committed.append(value)
 
 
+@pytest.mark.long
 def test_transactions_survive_a_rolling_restart(new_cluster):
     cluster = new_cluster("3").start()
     make_topic(cluster, TOPIC, PARTITIONS, config={"min.insync.replicas": "2"})

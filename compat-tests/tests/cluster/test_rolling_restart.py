@@ -109,8 +109,8 @@ def test_rolling_restart(cluster, load, tools, rounds):
     judge(cluster, load, tools)
 
 
-@pytest.mark.parametrize("kills", [1, pytest.param(3, marks=pytest.mark.long)])
-def test_kills(cluster, load, tools, kills):
+@pytest.mark.long
+def test_kills(cluster, load, tools):
     """Kills (kill -9) a leader of partitions, the coordinator of a group, and the active controller."""
     choices = {
         "leader": lambda: next(
@@ -119,7 +119,7 @@ def test_kills(cluster, load, tools, kills):
         "coordinator": lambda: view.coordinator(cluster, "auto"),
         "active controller": lambda: view.active_controller(cluster),
     }
-    for what, choose in list(choices.items())[:kills]:
+    for what, choose in choices.items():
         victim = cluster.nodes[until(what, choose)]
         before = parts_of(cluster, victim.number)
         victim.kill()

@@ -61,6 +61,7 @@ def test_survives_the_loss_of_a_node(new_cluster, unique):
 
 
 @pytest.mark.only("ottla", reason="Kafka's controllers refuse each other after a restart of all")
+@pytest.mark.long
 def test_controllers_use_scram_after_a_restart(new_cluster, unique):
     """Controllers read the users from their own logs, before any of them leads."""
     mechanisms = ("PLAIN", "SCRAM-SHA-512")

@@ -286,6 +286,7 @@ def test_shows_lag_without_workers_when_leader_moves(new_cluster, loses_coordina
     assert shown("stalled_partitions") == [None, 0]
 
 
+@pytest.mark.long
 def test_sees_progress_of_other_leader_when_it_leads_again(new_cluster):
     """A former leader must not use the state that it had in memory."""
     queue = Queue(new_cluster("3", overrides=PLACED).start())

@@ -1,12 +1,13 @@
-"""Tools that query every broker keep working while one broker is stopped, as in a rolling restart."""
+"""Clients and tools keep working while one broker is stopped, as in a rolling restart."""
 
 from confluent_kafka import TopicPartition
 
 from harness import settings
-from harness.clients import rdkafka
+from harness.clients import rdkafka, writes
 from harness.nodes import view
 from harness.topics import make_topic
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection
 
 OVERRIDES = {"offsets.topic.num.partitions": "1"}
@@ -42,3 +43,15 @@ def test_omits_a_stopped_broker_when_it_led_nothing(new_cluster):
     until("the broker to be fenced", lambda: knows_fencing(staying, stopping.number))
     client = rdkafka.admin(staying.bootstrap)
     assert list(client.list_topics(timeout=settings.PATIENCE).brokers) == [staying.number]
+
+
+def test_answers_no_waiting_fetch_without_controlled_shutdown(new_cluster):
+    """A response would name the new leader, and a closing Java consumer would then omit the partition's commit."""
+    cluster = new_cluster("1+2", overrides={"controlled.shutdown.enable": "false"}).start()
+    staying, stopping = cluster.brokers
+    writes.create(cluster, "t", [[stopping.number, staying.number]])
+    with Connection(stopping) as connection:
+        until("a leader", lambda: requests.only_partition(connection.ask(*requests.fetch(12, "t")), "t", 0)["ErrorCode"] == 0)
+        connection.send(requests.fetch(12, "t", MinBytes=1, MaxWaitMs=600_000))
+        stopping.terminate()
+        assert connection.closed()

@@ -13,7 +13,11 @@ from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch
 
-pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-cluster")]
+pytestmark = [
+    pytest.mark.balances,
+    pytest.mark.only("ottla", reason="Kafka has no console"),
+    pytest.mark.xdist_group("console-cluster"),
+]
 
 
 @pytest.mark.long

@@ -130,7 +130,7 @@ def test_names_each_harm_when_a_broker_dies(new_tab, new_cluster):
         ("warning", "out of sync", "1 partition with a replica out of sync: loose-0"),
         ("warning", "voter behind", "Voter 3"),
     )
-    assert status["partitions"]["under_replicated"] == ["loose-0"]
+    assert status["under_replicated_partitions"] == [{"topic": "loose", "partition": 0}]
     until_findings(node, ("unknown", "groups unknown", "__consumer_offsets has no leader"), paths=("/", "/groups"))
     write(node, "strict", [{"value": "x"}], acks=1)
     assert until_verdict(node, "c", "critical", "no leader", "single-0")["lag"] is None
@@ -206,6 +206,8 @@ def test_limits_a_report_when_groups_have_many_partitions(new_broker):
         client.ask(*requests.sync_group(2, group, joined, {joined["MemberId"]: requests.assignment("wide", [0])}))
     verdicts = lambda: [group["verdict"] for group in run(broker, "status", "--json").json["groups"]]
     until("the verdicts", lambda: verdicts() == ["groups unknown"] * 3 + ["finished"] * 100)
+    [problem] = run(broker, "status", "--json").json["problems"]
+    assert "The partitions of 3 groups were not reported: g100, g101, g102." in problem
     assert "finished all records" in browser.request(broker, "/groups/show?group=g102")[2]
 
 

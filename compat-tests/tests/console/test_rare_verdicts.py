@@ -61,7 +61,7 @@ def test_knows_no_queue_when_its_leader_has_not_seen_it(new_broker):
     queue = eventually(unseen)
     # Creating a partition makes the leader check for share groups.
     create(broker, "other")
-    assert until_verdict(broker, queue["id"], "note", "no members")["lag"] == queue["lag"] == 3
+    assert until_verdict(broker, queue["group"], "note", "no members")["lag"] == queue["lag"] == 3
 
 
 def test_names_the_error_when_a_queue_cannot_load(new_cluster):

@@ -77,11 +77,11 @@ def test_sends_each_job_once_when_it_fails_again(broker, new_queue, copies):
     worker = Worker(broker.bootstrap, queue.name, queue.name)
     try:
         until("the dead letters", lambda: offsets(broker, queue.letters)[1] == count)
-        assert queue.resend("--yes", "--trust-offsets")["sent"] == count
+        assert queue.resend("--yes", "--trust-offsets")["sent_count"] == count
         until("the new dead letters", lambda: offsets(broker, queue.letters)[1] == 2 * count)
     finally:
         worker.kill()
-    assert queue.resend("--dry-run")["found"] == count
+    assert queue.resend("--dry-run")["found_count"] == count
     assert queue.jobs() == jobs * 2
 
 
@@ -92,9 +92,9 @@ def test_sends_only_the_rest_when_a_selection_came_first(new_queue):
     assert "Add --yes" in queue.resend(code=1)["error"]
     assert "does not exist" in queue.resend("--only=7", code=1)["error"]
     runs = (["--only=0:6-7,0:2"], [], [], ["--again", "--only=0:0"])
-    assert [queue.resend("--yes", *options)["sent"] for options in runs] == [2, 3, 0, 1]
+    assert [queue.resend("--yes", *options)["sent_count"] for options in runs] == [2, 3, 0, 1]
     assert queue.values() == list("130240")
-    assert other.resend("--yes")["sent"] == 5
+    assert other.resend("--yes")["sent_count"] == 5
 
 
 def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue):
@@ -111,9 +111,9 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
     for sent in (4, 0):
         result = queue.resend("--yes", "--trust-offsets", code=1)
         named = [error.removeprefix("cannot send ").split(": ")[0] for error in result["errors"]]
-        assert (result["sent"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5", "0:11", "0:7"])
-    assert queue.resend("--yes", "--discard")["discarded"] == 7
-    assert queue.resend()["found"] == 0
+        assert (result["sent_count"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5", "0:11", "0:7"])
+    assert queue.resend("--yes", "--discard")["discarded_count"] == 7
+    assert queue.resend()["found_count"] == 0
     assert queue.values() == ["kept", "kept", "small", "z" * 1000, "last"] and offsets(broker, victim) == (0, 0)
 
 
@@ -122,7 +122,7 @@ def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
     queue = Queue(new_broker({"offset.metadata.max.bytes": "2"}).start(), "jobs")
     queue.add(queue.letter(str(n)) for n in range(5))
     failed = queue.resend("--yes", "--only=0:1,0:3-", code=1)
-    assert (failed["sent"], failed["complete"], failed["remaining"]) == (1, False, "0:3-4")
+    assert (failed["sent_count"], failed["complete"], failed["remaining"]) == (1, False, "0:3-4")
     assert "sends them twice" in failed["stderr"]
     whole = queue.resend("--yes")
     assert (whole["complete"], whole["remaining"]) == (True, None) and "twice" not in whole["stderr"]
@@ -147,9 +147,9 @@ def test_sends_each_letter_once_when_runs_overlap(new_broker, delay):
     queue.add(queue.letter(str(n), partition=n % 2) for n in range(100))
     with ThreadPoolExecutor() as pool:
         results = list(pool.map(lambda _: queue.resend("--yes", code=None), range(3)))
-    assert sorted(result["sent"] for result in results) == [0, 0, 100]
+    assert sorted(result["sent_count"] for result in results) == [0, 0, 100]
     assert all("another run" in error for result in results for error in result.get("errors", []))
-    assert queue.resend()["found"] == 0
+    assert queue.resend()["found_count"] == 0
 
 
 @pytest.mark.long
@@ -160,10 +160,10 @@ def test_keeps_the_progress_when_other_offsets_expire(new_broker):
     broker = new_broker(retention | {"offsets.topic.num.partitions": "1"}).start()
     queue = Queue(broker, "jobs")
     queue.add([queue.letter("job")])
-    assert queue.resend("--yes")["sent"] == 1
+    assert queue.resend("--yes")["sent_count"] == 1
     commit(broker, "later", "jobs", {0: 1})
     until("the expiry", lambda: committed(broker, "later", "jobs")[0] < 0, patience=300)
-    assert queue.resend("--dry-run")["found"] == 0
+    assert queue.resend("--dry-run")["found_count"] == 0
 
 
 @pytest.mark.long
@@ -179,19 +179,19 @@ def test_sends_new_letters_when_their_topic_lost_its_end(new_cluster):
     queue.add([queue.letter("a")])
     elected.terminate()
     queue.add(queue.letter(value) for value in "bc")
-    assert queue.resend("--yes")["sent"] == 3
+    assert queue.resend("--yes")["sent_count"] == 3
     lost.terminate()
     start_again(elected)
     until_led(cluster, "dlq.jobs", 0, 4)
     queue.add(queue.letter(value) for value in "def")
-    assert [queue.resend("--yes")["sent"] for _ in range(2)] == [3, 0]
+    assert [queue.resend("--yes")["sent_count"] for _ in range(2)] == [3, 0]
     assert queue.values() == list("abcdef")
 
 
 def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):
     queue = new_queue(partitions=3, letters=create(broker, "dlq.mixed", 2))
     queue.add(queue.letter(str(n), partition=n % 3) | {"partition": n % 3 % 2} for n in range(9))
-    assert queue.resend("--yes")["sent"] == 9
+    assert queue.resend("--yes")["sent_count"] == 9
     found = values(broker.bootstrap, queue.name, 3)
     assert ["".join(found[index]) for index in range(3)] == ["036", "147", "258"]
 
@@ -215,10 +215,10 @@ def test_sends_each_letter_once_when_its_leaders_change(new_cluster, stop):
         until("the first job", lambda: offsets(node, queue.name)[1] > 0)
         assert not run.done()
         getattr(cluster.nodes[3], stop)()
-        assert run.result()["sent"] == count
+        assert run.result()["sent_count"] == count
     found = values(node.bootstrap, queue.name, 2)
     assert [list(map(int, found[index])) for index in (0, 1)] == [list(range(index, count, 2)) for index in (0, 1)]
-    assert queue.resend()["found"] == 0
+    assert queue.resend()["found_count"] == 0
 
 
 @pytest.mark.long
@@ -235,7 +235,7 @@ def test_sends_each_letter_once_when_a_run_is_continued(broker, new_queue, again
         run.send_signal(signal.SIGINT)
         options = run.stderr.read().partition("Continue with: ")[2].split()
     assert run.returncode == 130
-    assert 0 < queue.resend("--yes", *options)["sent"] < count
+    assert 0 < queue.resend("--yes", *options)["sent_count"] < count
     found = values(broker.bootstrap, queue.name, 2)
     assert sorted(map(int, found[0] + found[1])) == list(range(count))
 
@@ -251,7 +251,7 @@ def test_discards_nothing_when_a_transaction_hides_letters(broker, new_queue):
     queue.add([queue.letter("hidden")])
     assert "nothing was discarded" in queue.resend("--yes", "--discard", code=1)["error"]
     client.abort_transaction()
-    until("the dead letter", lambda: queue.resend("--dry-run")["found"] == 1)
+    until("the dead letter", lambda: queue.resend("--dry-run")["found_count"] == 1)
 
 
 def test_refuses_a_letter_when_it_is_in_another_topic(broker, new_queue):

@@ -180,6 +180,15 @@ def test_shows_hex_and_reason_when_a_record_is_not_decoded(node, api, unique):
     assert "incomplete" in headers["Content-Disposition"]
 
 
+def test_warns_about_binary_data_only_when_its_topic_has_a_subject(node, api, unique):
+    name, visitor = create(node, unique("binary")), Visitor(node)
+    write(node, name, [{"value": prefixed(999_999, b"x")}])
+    assert "not decoded" not in visitor.get("/topics/records", topic=name).text
+    assert "incomplete" not in browser.request(node, f"/topics/export?topic={name}&q=x")[1]["Content-Disposition"]
+    api.register(f"{name}-value", record("N", "n"))
+    assert "Some values are not decoded" in visitor.get("/topics/records", topic=name).text
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("start", ["newest", "oldest"])
 def test_finds_each_match_once_when_schemas_change_in_a_batch(new_tab, own, api, unique, start):

@@ -129,8 +129,8 @@ def test_exports_each_match_when_lookups_use_up_the_time(broker, server, ids):
 @pytest.mark.long
 def test_limits_lookups_when_binary_values_look_like_ids(broker, server, ids):
     name, server.answer = ids(*range(1, 46)), lambda _: (404, {"message": "Schema not found."})
-    assert "Some values are not decoded" in Visitor(broker).get("/topics/records", topic=name).text
-    assert len(server.paths) == 20
+    assert "not decoded" not in Visitor(broker).get("/topics/records", topic=name).text
+    assert sum("/schemas/ids/" in path for path in server.paths) == 20
 
 
 @pytest.mark.long

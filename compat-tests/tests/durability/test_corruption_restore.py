@@ -29,7 +29,7 @@ def originals(tmp_path):
 
 
 @pytest.mark.parametrize("segment", [1, -1], ids=["sealed", "active"])
-@pytest.mark.parametrize("harm", ["flipped", "shortened"])
+@pytest.mark.parametrize("harm", ["flipped", pytest.param("shortened", marks=pytest.mark.long)])
 def test_heals_when_segment_is_restored_from_a_backup(originals, harm, segment):
     """A removed segment needs no backup here: the broker still has it open, and writes it again."""
     machines, node = originals.machines, originals.machines.nodes[1]

@@ -160,7 +160,7 @@ def crash_and_leave_leader_away(machines, numbers) -> None:
     machines.kill(leader)
 
 
-@pytest.mark.parametrize("min_isr", [1, 2])
+@pytest.mark.parametrize("min_isr", [pytest.param(1, marks=pytest.mark.long), 2])
 def test_waits_for_the_operator_when_the_leader_stays_away(new_machines, min_isr):
     """The timeout has passed, but the follower may have lost records in its crash. Only the leader could tell."""
     machines, numbers = start(new_machines, 2, min_isr)

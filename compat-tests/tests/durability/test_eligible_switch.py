@@ -44,7 +44,7 @@ def test_keeps_records_when_the_minimum_fell_meanwhile(new_machines):
     assert numbers.read() == list(range(15))
 
 
-@pytest.mark.parametrize("stop", ["kill", "terminate"])
+@pytest.mark.parametrize("stop", ["kill", pytest.param("terminate", marks=pytest.mark.long)])
 def test_keeps_records_when_a_file_was_lost_meanwhile(new_machines, stop):
     """The leader is killed after the feature was disabled, or stops cleanly before."""
     machines, numbers = start(new_machines)

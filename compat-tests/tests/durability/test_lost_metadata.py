@@ -1,7 +1,5 @@
 """A controller that has lost metadata rejoins by itself, and no acknowledged change is lost. This needs no root."""
 
-from itertools import product
-
 import pytest
 
 from harness.disks import checks
@@ -14,7 +12,14 @@ pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after the
 
 
 @pytest.mark.parametrize(
-    "quorum, corruption", [*product(["static", "dynamic"], VOTER_CORRUPTIONS), ("dynamic", "new id")]
+    "quorum, corruption",
+    [
+        ("static", "wiped disk"),
+        ("dynamic", "corrupt store"),
+        ("dynamic", "new id"),
+        pytest.param("static", "corrupt store", marks=pytest.mark.long),
+        pytest.param("dynamic", "wiped disk", marks=pytest.mark.long),
+    ],
 )
 def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, corruption):
     """Only nodes 1 and 2 have the topic. Node 1 loses it, and must not help node 3 to win an election."""

@@ -20,7 +20,13 @@ def replicas_with_lost_records(port: int) -> float | None:
     return metric(port, "ottla_replicas_with_lost_records")
 
 
-@pytest.mark.parametrize("corruption", CORRUPTIONS)
+@pytest.mark.parametrize(
+    "corruption",
+    [
+        pytest.param(name, marks=() if name in ("cut active segment", "removed middle segment") else pytest.mark.long)
+        for name in CORRUPTIONS
+    ],
+)
 def test_keeps_records_when_last_leader_was_corrupt(new_machines, corruption):
     """The broker with the corrupt log stops last and starts first. The controller is a separate node."""
     machines = new_machines("1+3")

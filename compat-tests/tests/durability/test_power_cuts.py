@@ -29,7 +29,7 @@ def test_syncs_first_records_when_restarted_after_kill(new_machines):
         assert [partition for partition in partitions if value not in read(partition)] == []
 
 
-@pytest.mark.parametrize("file_system", disk.FILE_SYSTEMS)
+@pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.long)])
 @pytest.mark.parametrize("size", [20_000, 140_000], ids=["journal", "segments"])
 def test_keeps_records_when_restarted_after_failed_sync(new_machines, file_system, size):
     """Linux marks the failed pages as clean. They stay in the page cache, and no later sync writes them. Small records
@@ -75,7 +75,7 @@ def test_ends_when_sync_fails_while_controller_waits(new_machines):
     machines.until("the end of the node", lambda: not node.alive())
 
 
-@pytest.mark.parametrize("file_system", disk.FILE_SYSTEMS)
+@pytest.mark.parametrize("file_system", [pytest.param("ext4", marks=pytest.mark.long), "xfs"])
 def test_follower_fills_gap_when_power_cut_empties_segments(new_machines, file_system):
     machines = new_machines("3", file_system)
     follower, numbers = machines.nodes[1], Numbers(machines, [2, 1, 3], FIVE_PER_SEGMENT)
@@ -102,7 +102,7 @@ def test_every_disk_has_records_when_fsync_is_always(new_machines):
     numbers.assert_everywhere(28)
 
 
-@pytest.mark.parametrize("fsync", ["never", "always"])
+@pytest.mark.parametrize("fsync", ["never", pytest.param("always", marks=pytest.mark.long)])
 def test_keeps_records_when_leader_loses_power_and_one_lags(new_machines, fsync):
     """Two replicas have acknowledged the last records. The follower among them is stopped, and returns last."""
     machines = new_machines("1+3", "xfs", overrides={"ottla.acks.all.fsync": fsync})
@@ -117,7 +117,9 @@ def test_keeps_records_when_leader_loses_power_and_one_lags(new_machines, fsync)
     numbers.assert_everywhere(20)
 
 
-@pytest.mark.parametrize("late", [1, 3], ids=["shorter log is late", "longest log is late"])
+@pytest.mark.parametrize(
+    "late", [pytest.param(1, marks=pytest.mark.long), 3], ids=["shorter log is late", "longest log is late"]
+)
 def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
     machines = new_machines("3", "ext4")
     nodes, numbers = machines.nodes, Numbers(machines, [1, 2, 3])
@@ -133,6 +135,7 @@ def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
     numbers.assert_everywhere(most)
 
 
+@pytest.mark.long
 def test_keeps_old_record_when_later_leader_committed_it(new_machines):
     """This is figure 8 of the Raft paper. A replaced leader has a record of a newer epoch at the same offset.
 

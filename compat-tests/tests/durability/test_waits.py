@@ -134,7 +134,9 @@ def test_replicates_when_an_append_of_the_leader_hangs(new_watched):
             assert error_in(earlier.response()) == 0
 
 
-@pytest.mark.parametrize("layout", ["1", pytest.param("3", marks=pytest.mark.long), "1+1"])
+@pytest.mark.parametrize(
+    "layout", ["1", pytest.param("3", marks=pytest.mark.long), pytest.param("1+1", marks=pytest.mark.long)]
+)
 def test_runs_the_quorum_when_a_new_topic_hangs(new_watched, layout):
     brokers = {"1": (1,), "3": (1, 2, 3), "1+1": (2,)}[layout]
     machines = new_watched(layout, overrides=PATIENT | {"broker.session.timeout.ms": "6000"}, two_dirs=brokers)

@@ -92,6 +92,7 @@ def test_refuses_member_when_instance_id_is_in_use(group, client):
 
 
 @each_client
+@pytest.mark.long
 def test_migrates_live_group_when_protocols_are_mixed(broker, group, client):
     def types() -> list[int]:
         return sorted(member["MemberType"] for member in group.until_stable(broker)["Members"])

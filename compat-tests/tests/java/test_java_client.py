@@ -17,13 +17,20 @@ def test_producer(broker, java, topic, scenario):
 
 
 @pytest.mark.parametrize(
-    "scenario", ["RangeAssignor", "RoundRobinAssignor", "CooperativeStickyAssignor", "commits", "static"]
+    "scenario",
+    [
+        "RangeAssignor",
+        pytest.param("RoundRobinAssignor", marks=pytest.mark.long),
+        "CooperativeStickyAssignor",
+        "commits",
+        "static",
+    ],
 )
 def test_classic_group(broker, java, topic, unique, scenario):
     java.run("Groups", scenario, broker.bootstrap, topic(partitions=6), unique("group"), "classic").ok()
 
 
-@pytest.mark.parametrize("scenario", ["uniform", "commits"])
+@pytest.mark.parametrize("scenario", [pytest.param("uniform", marks=pytest.mark.long), "commits"])
 def test_consumer_group(broker, java, topic, unique, scenario):
     java.run("Groups", scenario, broker.bootstrap, topic(partitions=6), unique("group"), "consumer").ok()
 

@@ -95,7 +95,7 @@ def test_reports_the_age_of_the_copy_but_not_the_outage_in_an_emergency(pair):
     destination.start()
     mirror.until_partition("logs", state="PAUSED")
     output = mirror.run("--stop")
-    assert "Cut over 1 topic. Clients can now write to 2 topics here." in output
+    assert "Cut over 1 topic, in addition to 1 earlier. Clients can now write here." in output
     assert "offsets that are of unknown age" in output and "the loss is unknown" in output
 
 

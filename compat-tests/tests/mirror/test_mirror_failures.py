@@ -146,7 +146,9 @@ def test_goes_on_when_the_source_deletes_everything_after_a_failback(pair):
     until_copied(standby, main.start(), "orders")
 
 
-@pytest.mark.parametrize("has_new_epoch", [True, False], ids=["new-epoch", "same-epoch"])
+@pytest.mark.parametrize(
+    "has_new_epoch", [pytest.param(True, marks=pytest.mark.long), False], ids=["new-epoch", "same-epoch"]
+)
 def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path, has_new_epoch):
     source, destination = pair()
     commit(source, "readers", filled(source, "orders"), 8)

@@ -168,6 +168,35 @@ def test_advances_behind_the_output_when_a_throttled_mirror_never_catches_up(pai
     assert max(seen) < committed(source, "app", "in")[0]
 
 
+@pytest.mark.long
+def test_removes_the_offsets_of_a_group_that_is_deleted_at_the_source(pair, source_kind):
+    source, destination = pair(kind=source_kind)
+    for topic in ("in", "other", "moved"):
+        filled(source, topic)
+    groups = ("gone", "used", "excluded", "late")
+    for group in groups:
+        commit(source, group, "in", 5)
+    mirror = Mirror(source, destination).create()
+    for group in groups:
+        until_committed(destination, group, "in", 5)
+    mirror.configure("--alter", {"groups.exclude": "excluded"})
+    commit(destination, "used", "other", 3)
+
+    def delete(*ids: str) -> None:
+        results = Client(source).ask("DeleteGroups", 1, {"GroupsNames": list(ids)})["Results"]
+        assert not any(result["ErrorCode"] for result in results)
+
+    # The deletion is noticed even if it happens while the destination is down.
+    assert destination.terminate() == 0
+    delete("gone", "used", "excluded")
+    destination.start()
+    until_committed(destination, "gone", "in", -1)
+    mirror.run("--stop", "--drain", "--topics", "moved")
+    delete("late")
+    let_rounds_pass(source, destination, "in")
+    assert [committed(destination, group, "in") for group in groups[1:]] == [(5, "")] * 3
+
+
 def test_gives_the_log_start_to_members_that_have_not_committed(pair, source_kind):
     source, destination = pair({"group.initial.rebalance.delay.ms": "0"}, kind=source_kind)
     tiering.delete_records(source, filled(source, "in"), 5)
@@ -305,6 +334,20 @@ def test_holds_the_positions_of_connectors_until_their_records_have_arrived(pair
     output.end(7, commit=True)
     mirror.run("--stop", "--drain")
     assert bounds(destination, "connect-offsets") == (0, 2)
+
+
+@pytest.mark.long
+def test_keeps_its_connection_when_it_probes_a_broker_that_is_not_the_coordinator(new_cluster, new_broker):
+    source = new_cluster("1+2", overrides=mirroring.SMALL).start()
+    (destination,) = mirroring.started(new_broker(mirroring.properties()))
+    # This creates the offsets topic.
+    Client(source.brokers[0]).ask("FindCoordinator", 0, {"Key": "app"})
+    # Some of these patterns stand for a group of the other broker.
+    patterns = ",".join(f"app-{number}.*" for number in range(20))
+    Mirror(source.brokers[0], destination).create({"acls.include": "", "groups.include": patterns})
+    # A broker closes a connection after 15 seconds of such errors.
+    time.sleep(20)
+    assert not any("mistakes this broker" in broker.log for broker in source.brokers)
 
 
 @pytest.mark.long

@@ -160,7 +160,8 @@ def test_fences_no_broker_when_a_new_rule_resets_it(new_cluster, layout):
     assert not any("is gone" in node.log for node in cluster.controllers)
 
 
-@pytest.mark.parametrize("layout", ["1+2", pytest.param("3", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("layout", ["1+2", "3"])
 def test_fences_no_broker_when_its_proxy_restarts(new_cluster, layout):
     """With combined roles, the proxy is that of the active controller, so its successor must know of it."""
     cluster = new_cluster(layout, hosts="ipv4", overrides=ENDLESS_SESSIONS)

@@ -1,14 +1,16 @@
-"""Settings that restrict clients are either enforced or prevent startup. Open listeners cause a warning."""
+"""Settings that restrict clients are either enforced or prevent startup. Harmless mistakes cause a warning."""
 
 import subprocess
 
 import pytest
+from confluent_kafka.admin import AdminClient
 
 from harness import settings
-from harness.clients.rdkafka import create_topic
-from harness.nodes import chains
+from harness.clients.rdkafka import QUICK, admin, create_topic
+from harness.nodes import chains, sasl
 from harness.nodes.broker import STARTED, Broker
 from harness.nodes.certificates import CA, key_store, librdkafka
+from harness.nodes.identity import Provider
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import requests
@@ -22,6 +24,13 @@ def check(broker: Broker, **environment: str) -> tuple[int, str]:
     command = [str(settings.OTTLA_BIN), str(broker.config), "--check-config"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE, env=environment)
     return done.returncode, done.stdout + done.stderr
+
+
+def add_listener(broker: Broker, name: str, protocol: str, port: int) -> None:
+    for key in ("listeners", "advertised.listeners"):
+        broker.properties[key] += f",{name}://{broker.host}:{port}"
+    broker.properties["listener.security.protocol.map"] += f",{name}:{protocol}"
+    broker.write_config()
 
 
 @OWN
@@ -52,14 +61,56 @@ def test_refuses_start_when_a_key_cannot_be_obeyed(new_broker, key, value, reaso
 
 
 @OWN
-@pytest.mark.parametrize("key", ["group.consumer.assignors", "group.streams.assignors"])
-def test_refuses_start_when_an_assignor_is_foreign(new_broker, key):
+def test_uses_its_own_assignors_when_others_are_named(new_broker):
+    keys = ("group.consumer.assignors", "group.streams.assignors")
+    broker = new_broker(dict.fromkeys(keys, "com.example.Assignor")).start()
+    assert all(f"com.example.Assignor in {key} has no effect" in broker.log for key in keys)
+
+
+def test_starts_when_the_shell_has_variables_of_an_application(new_broker):
     broker = new_broker()
-    broker.format()
-    broker.properties[key] = "com.example.Assignor"
-    broker.write_config()
-    assert broker.spawn().wait(settings.PATIENCE) == 1
-    assert key in broker.log and "com.example.Assignor" in broker.log and STARTED not in broker.log
+    broker.prefix = (
+        "env",
+        "KAFKA_SASL_USERNAME=ann",
+        "KAFKA_SASL_PASSWORD=hunter2",
+        "KAFKA_CLIENT_PASSWORD=hunter2",
+        "KAFKA_SSL_CA_LOCATION=/missing",
+        "KAFKA_COMPRESSION_TYPE=none",
+        "KAFKA_SASL_CLIENT_CALLBACK_HANDLER_CLASS=software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+    )
+    create_topic(broker.start().bootstrap, "orders")
+    assert "hunter2" not in broker.log
+
+
+def test_serves_scram_when_plain_has_no_login_module(new_broker, tmp_path):
+    mechanism = "SCRAM-SHA-512"
+    (tmp_path / "jaas.conf").write_text(f"KafkaServer {{ {sasl.module(mechanism)} }};")
+    broker, port = new_broker({"sasl.enabled.mechanisms": f"{mechanism},PLAIN"}), free_port()
+    add_listener(broker, "SASL", "SASL_PLAINTEXT", port)
+    broker.options = f"-Djava.security.auth.login.config={tmp_path}/jaas.conf"
+    sasl.add_scram(admin(broker.start().bootstrap), "ann", "secret")
+    secure = {"bootstrap.servers": f"{broker.host}:{port}", **QUICK, **sasl.librdkafka(mechanism, "ann", "secret")}
+    assert AdminClient(secure).list_topics(timeout=settings.PATIENCE).brokers
+    with pytest.raises((OSError, AssertionError)):
+        Connection(Place(broker.host, port, sasl.librdkafka("PLAIN", "ann", "secret")))
+
+
+@pytest.mark.parametrize("claim", ["issuer", "audience"])
+def test_refuses_start_when_a_claim_of_tokens_is_unverified(new_broker, tmp_path, claim):
+    provider = Provider(tmp_path)
+    try:
+        key = f"sasl.oauthbearer.expected.{claim}"
+        broker = new_broker({name: text for name, text in provider.listener("SASL").items() if not name.endswith(key)})
+        add_listener(broker, "SASL", "SASL_PLAINTEXT", free_port())
+        broker.options = provider.allow()
+        broker.format()
+        assert broker.spawn().wait(settings.PATIENCE) == 1
+        assert f'requires "{key}" to be configured' in broker.log and STARTED not in broker.log
+        broker.properties[f"sasl.oauthbearer.allow.unverified.{claim}"] = "true"
+        broker.write_config()
+        broker.start()
+    finally:
+        provider.close()
 
 
 @OWN
@@ -103,10 +154,7 @@ def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
     keytool = ["keytool", "-importcert", "-noprompt", "-storepass", "secret", "-keystore", store]
     subprocess.run([*keytool, "-file", ca.certificate], check=True, capture_output=True)
     broker, port = new_broker({**key_store(ca.issue("server")), "ssl.client.auth": "required"}), free_port()
-    for key in ("listeners", "advertised.listeners"):
-        broker.properties[key] += f",SSL://{broker.host}:{port}"
-    broker.properties["listener.security.protocol.map"] += ",SSL:SSL"
-    broker.write_config()
+    add_listener(broker, "SSL", "SSL", port)
     broker.options = f"-Djavax.net.ssl.trustStore={store} -Djavax.net.ssl.trustStorePassword=secret"
     broker.start()
 

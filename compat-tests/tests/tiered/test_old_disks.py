@@ -1,5 +1,6 @@
 """Nodes that start from old or new disks, while the bucket has their later records."""
 
+import os
 import shutil
 import socket
 import subprocess
@@ -253,9 +254,12 @@ def test_stores_retry_once_and_ends_transactions_when_a_compacted_log_is_lost(st
 
 
 @pytest.mark.long
-def test_restores_when_a_name_is_too_long_for_the_store(node):
-    topic = tiering.create(node, "x" * 249)
+def test_restores_when_a_name_is_too_long_for_a_file_or_not_utf8(node, store):
+    topic = tiering.offloaded(node, "x" * 249)
+    tiering.check(node, topic, 0, 35)
     lose(node)
+    for directory in [store, *(path for path in store.rglob("*") if path.is_dir())]:
+        (directory / os.fsdecode(b"odd\xff")).touch()
     restore(node)
-    assert tiering.fill(node.start(), topic, 5) == 5
+    tiering.check(node.start(), topic, 0, 30)
     tiering.check(node, "orders", 0, 30)

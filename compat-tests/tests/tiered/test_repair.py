@@ -58,6 +58,7 @@ def object_of(store, topic: str, base: int, suffix: str):
 # ---- leaders that are behind
 
 
+@pytest.mark.long
 def test_continues_after_bucket_when_disk_is_new(new_cluster, store):
     cluster = new_cluster("1+1", overrides=tiering.properties(store)).start()
     [broker] = cluster.brokers

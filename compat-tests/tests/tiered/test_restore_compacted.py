@@ -1,6 +1,7 @@
 """A restore brings back compacted topics, and stateful applications continue."""
 
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -61,6 +62,22 @@ def table(broker, topic: str) -> dict[bytes, tuple]:
     """Returns the last record of each key that is not deleted."""
     records = [compaction.record_fields(message) for message in rdkafka.read_all(broker.bootstrap, topic)]
     return {key: record for key, record in compaction.last_per_key(records).items() if record[3] is not None}
+
+
+@pytest.mark.long
+def test_backs_up_within_the_upload_quota(node, store):
+    quota = "remote.log.manager.copy.max.bytes.per.second"
+    view.configure(node, view.BROKER_CONFIGS, "", {quota: "1"})
+    rdkafka.create_topic(node.bootstrap, "state", config=COMPACT | {"min.compaction.lag.ms": str(2**60)})
+    # These records need five chunks. The first uses up the quota, and the second is counted after its upload.
+    tiering.fill(node, "state", 200, size=100_000, key=b"key")
+    chunks = lambda: sum(path.stat().st_size > 100_000 for paths in series(store).values() for path in paths)
+    until("the first chunks", lambda: chunks() >= 2)
+    time.sleep(3)
+    assert chunks() == 2
+    view.configure(node, view.BROKER_CONFIGS, "", {quota: str(2**40)})
+    until_compacted_backed_up(node)
+    assert chunks() >= 5
 
 
 def test_restores_compacted_topics_without_a_tiered_one(node):

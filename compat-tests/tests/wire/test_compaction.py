@@ -3,6 +3,7 @@
 import itertools
 import threading
 
+import pytest
 from confluent_kafka import TopicPartition
 
 from harness.clients.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
@@ -126,6 +127,7 @@ def test_consumer_offsets_shrink(new_broker):
     assert {place.offset for place in committed} == {79}
 
 
+@pytest.mark.long
 def test_readers_go_on_while_segments_are_compacted(new_broker):
     broker = new_broker(BUSY).start()
     name = create_topic(broker.bootstrap, "busy", 1, COMPACTED)

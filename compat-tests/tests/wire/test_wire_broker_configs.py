@@ -150,7 +150,13 @@ def _config(text: str) -> dict:
     return {"Name": key, "Value": value.replace("_", " ") if equals else None}
 
 
-@pytest.mark.parametrize("script", sorted(SCRIPTS.glob("*.txt")), ids=lambda path: path.stem)
+@pytest.mark.parametrize(
+    "script",
+    [
+        pytest.param(path, id=path.stem, marks=pytest.mark.long if path.stem == "every-key" else ())
+        for path in sorted(SCRIPTS.glob("*.txt"))
+    ],
+)
 def test_responds_as_kafka_does(new_broker, script):
     lines = script.read_text().splitlines()
     seen: list[str] = []
