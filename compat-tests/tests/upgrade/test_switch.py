@@ -1,5 +1,6 @@
 """Several controllers go from Kafka to Ottla and back under load, only by a change of the program (ADR 0092)."""
 
+import json
 import os
 import shutil
 import signal
@@ -17,6 +18,7 @@ from harness.nodes.cluster import Cluster, Node
 from harness.nodes.mixed import TOPIC, judge
 from harness.topics import GROUP, make_topic
 from harness.waiting import until
+from harness.wire.connection import Connection, Request
 
 pytestmark = [pytest.mark.only("ottla", reason="Ottla and Kafka take turns"), pytest.mark.timeout(1800)]
 NEWEST = settings.KAFKA_BROKER_VERSION
@@ -140,3 +142,53 @@ def test_adopts_the_latest_log_when_no_voter_has_a_store(new_cluster, quorum):
     assert ["It adopts that log" in node.log for node in cluster.controllers] in ([1, 0, 0], [0, 1, 0])
     view.until_whole(cluster, "first", 1)
     view.until_whole(cluster, "missed", 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keeps_stores", [True, False])
+def test_truncates_the_uncommitted_batches_of_a_former_leader(new_cluster, keeps_stores):
+    cluster = new_cluster("3", overrides={"controller.quorum.fetch.timeout.ms": "60000"}).start()
+    make_topic(cluster, "first", 1)
+    old = cluster.nodes[view.active_controller(cluster)]
+    others = [node for node in cluster.controllers if node is not old]
+    segment = old.data / "__cluster_metadata-0/00000000000000000000.log"
+    for node in others:
+        node.pause()
+    with Connection(old) as connection:
+        topic = {"Name": "uncommitted", "NumPartitions": 1, "ReplicationFactor": 1}
+        connection.send(Request("CreateTopics", 7, {"Topics": [topic], "timeoutMs": 60000}))
+        until("the batch", lambda: b"uncommitted" in segment.read_bytes())
+    for node in [old, *others]:
+        node.kill()
+    for node in others:
+        node.begin()
+    for node in others:
+        node.wait_started()
+    for node in [] if keeps_stores else cluster.controllers:
+        node.kill()
+        shutil.rmtree(node.data / "__cluster_metadata-2147483647")
+    cluster.start()
+    view.until_whole(cluster, "first", 1)
+    assert b"uncommitted" not in segment.read_bytes()
+
+
+@pytest.mark.explore
+@pytest.mark.parametrize("version, quorum", [(NEWEST, "dynamic"), (kafka3.OLDEST, "static")])
+def test_kafka_starts_after_a_vote_for_a_node_that_does_not_exist(new_cluster, version, quorum):
+    """Ottla writes that vote in each election, but the other tests rarely stop a voter during one."""
+    version = version if version == NEWEST else kafka3.installed(version)
+    cluster = new_cluster("1", kind="kafka", version=version, quorum=quorum)
+    node = cluster.nodes[1]
+    # Kafka 3.7 refuses to advertise the controller's listener.
+    node.overrides["advertised.listeners"] = f"PLAINTEXT://{node.bootstrap}"
+    node.configure()
+    node.format()
+    node.become("ottla", version).start()
+    make_topic(cluster, "first", 1, copies=1)
+    node.kill()
+    file = node.data / "__cluster_metadata-0/quorum-state"
+    state = json.loads(file.read_text())
+    file.write_text(json.dumps(state | {"leaderId": -1, "votedId": 2**31 - 1, "leaderEpoch": 7}))
+    node.become("kafka", version).start()
+    view.until_whole(cluster, "first", 1)
+    assert json.loads(file.read_text())["leaderEpoch"] > 7

@@ -22,14 +22,17 @@ pub trait MetadataLogView: Send + Sync + 'static {
     /// Returns the first offset in the log.
     fn start(&self) -> Offset;
 
-    /// Returns the offset after the last committed record, which is the high watermark.
+    /// Returns the offset after the last record, which may be uncommitted.
     fn end(&self) -> Offset;
+
+    /// Returns the offset after the last committed record.
+    fn high_watermark(&self) -> Offset;
 
     /// Returns the leader epochs in the log with their first offsets, oldest first.
     fn epochs(&self) -> Vec<(LeaderEpoch, Offset)>;
 
     /// Reads whole batches, starting with the one that contains `from`. Returns at most `max_bytes`, but
-    /// always the first batch. Returns nothing if `from` is the end of the log.
+    /// always the first batch. Returns nothing from the high watermark on.
     ///
     /// # Errors
     /// If the disk fails, or `from` lies outside the log.

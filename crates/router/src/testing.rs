@@ -118,6 +118,8 @@ impl Quorum for FakeQuorum {
 pub(crate) struct FakeLog {
     pub(crate) start: Offset,
     pub(crate) batches: Mutex<Vec<Batch>>,
+    /// Number of records above the high watermark.
+    pub(crate) uncommitted: Offset,
     pub(crate) snapshots: Vec<(SnapshotId, Bytes)>,
 }
 
@@ -145,6 +147,10 @@ impl MetadataLogView for FakeLog {
 
     fn end(&self) -> Offset {
         self.batches.lock().last().map_or(self.start, |batch| batch.header.next_offset())
+    }
+
+    fn high_watermark(&self) -> Offset {
+        self.end() - self.uncommitted
     }
 
     fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {

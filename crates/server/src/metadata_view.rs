@@ -16,7 +16,7 @@ use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 use tokio::sync::watch;
 
-/// A read-only view of the committed part of the metadata log.
+/// A read-only view of the metadata log, which serves only its committed records.
 pub(crate) struct MetadataView {
     pub(crate) log: Arc<LogReader>,
     pub(crate) status: watch::Receiver<Status>,
@@ -28,6 +28,10 @@ impl MetadataLogView for MetadataView {
     }
 
     fn end(&self) -> Offset {
+        self.log.log_end()
+    }
+
+    fn high_watermark(&self) -> Offset {
         self.status.borrow().high_watermark
     }
 
@@ -36,7 +40,7 @@ impl MetadataLogView for MetadataView {
     }
 
     fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
-        let end = self.end();
+        let end = self.high_watermark();
         if from >= end {
             return Ok(SmallVec::new());
         }

@@ -24,6 +24,9 @@ pub struct Codec<M: StateMachine> {
     pub stamp: fn(LeaderEpoch, Millis) -> M::Record,
     /// Returns the records that rebuild a state.
     pub snapshot: fn(&M::State) -> Vec<M::Record>,
+    /// True if a state is within a metadata transaction (KIP-868). Its snapshot would lack the transaction's
+    /// first records, so none may be taken.
+    pub is_in_transaction: fn(&M::State) -> bool,
     /// Returns a counter that changes with every record after which a snapshot must be written immediately.
     pub forced_snapshots: fn(&M::State) -> u64,
     /// Returns the state before the first record. Keeps the parts of the given state that do not come from

@@ -53,6 +53,7 @@ mod view;
 mod voters;
 mod write;
 
+pub(crate) use adopt::generation_start;
 pub use view::{QuorumView, ReplicaView};
 pub use voters::{PeerInfo, VoterChange};
 

@@ -204,6 +204,7 @@ fn codec() -> Codec<FaultyController> {
         decode: records::decode,
         stamp: MetadataEntry::batch,
         snapshot: State::snapshot,
+        is_in_transaction: |state| state.image.open_transaction.is_some(),
         forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
         set_position: State::set_snapshot_position,

@@ -35,6 +35,11 @@ fn generation(index: u64) -> u64 {
     index >> ENTRY_BITS
 }
 
+/// Returns the first index of the generation that `seed` selects, which is never generation 0.
+pub(crate) fn generation_start(seed: u64) -> u64 {
+    (1 + seed % (GENERATIONS - 1)) << ENTRY_BITS
+}
+
 impl<M: StateMachine> Core<M> {
     /// Replaces raft's log if this member has met a leader of another generation, or must adopt its metadata
     /// log. Raft must have no pending writes. Returns true if it has replaced the log.
@@ -60,7 +65,7 @@ impl<M: StateMachine> Core<M> {
             self.log.end()
         );
         let start = CompactionPoint {
-            index: (1 + (ctx.rng)() % (GENERATIONS - 1)) << ENTRY_BITS,
+            index: generation_start((ctx.rng)()),
             // To raft-rs, term 0 means that there is no entry.
             term: u64::from(self.last_epoch.unsigned_abs()).max(1),
             offset: self.high_watermark,

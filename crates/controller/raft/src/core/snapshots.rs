@@ -93,7 +93,7 @@ impl<M: StateMachine> Core<M> {
 
     /// Writes a snapshot if one is due or a follower needs it, and trims both logs.
     pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        if self.raw_node.store().take_snapshot_request() {
+        if self.raw_node.store().take_snapshot_request() && !self.is_in_transaction() {
             self.offer_snapshot(ctx)?;
         }
         let due = self.snapshot_due().is_some_and(|at| at <= ctx.now);
@@ -118,6 +118,10 @@ impl<M: StateMachine> Core<M> {
             self.raw_node.mut_store().drop_snapshot();
         }
         Ok(())
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        (self.codec.is_in_transaction)(self.machine.committed())
     }
 
     /// Keeps a snapshot in memory for followers that lag too far. Raft sends it on its next attempt.
@@ -145,10 +149,14 @@ impl<M: StateMachine> Core<M> {
         Ok((id, checkpoint::assemble(&self.membership, batches, self.last_timestamp, at)))
     }
 
-    /// Writes a checkpoint file, unless the newest one covers the whole log already.
+    /// Writes a checkpoint file, unless the newest one covers the whole log already. Within a metadata
+    /// transaction, it only requests one.
     fn write_snapshot(&mut self, ctx: &Ctx<'_>) -> Result<(), RaftError> {
-        self.snapshots.requested = false;
+        self.snapshots.requested = self.is_in_transaction();
         self.snapshots.since = ctx.now;
+        if self.snapshots.requested {
+            return Ok(());
+        }
         let (id, batches) = self.snapshot_now(ctx.wall)?;
         if id.end_offset == 0 || self.snapshots.newest == Some(id) {
             return Ok(());

@@ -386,13 +386,9 @@ impl<M: StateMachine> Core<M> {
     /// Fails the request after the new voter did not catch up in time. The node remains a learner.
     fn abort_adding(&mut self) {
         let Some((voter, _)) = self.voter_being_added() else { return };
-        let raft_id = self.raft_id_to_add(&voter);
-        let matched = self.raw_node.raft.prs().get(raft_id).map_or(0, |progress| progress.matched);
         let message = format!(
-            "Aborted add voter operation for {} since it is lagging behind or unreachable: it has \
-             {matched} of {} entries",
-            replica_key(voter.id, voter.directory_id),
-            self.raw_node.raft.raft_log.last_index()
+            "Aborted add voter operation for {} since it is lagging behind or unreachable",
+            replica_key(voter.id, voter.directory_id)
         );
         self.voter_changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
     }

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::scan::LogScan;
 use crate::{
     InitialVoters, Membership, MetadataLog, Options, RaftError,
+    core::generation_start,
     disk::KeyValueStore,
     node_of, raft_id,
     store::{CompactionPoint, InitialState, RaftStore},
@@ -72,9 +73,14 @@ impl NewStore<'_> {
     /// Creates the state of a founding member, whose log begins after the scanned batches.
     fn found(self, term: u64, lost_term: Option<u64>) -> Result<RaftStore, RaftError> {
         let voters = voters(&self.scan.quorum);
-        // Index 1 stands for all records before raft started. A member that joins later lacks this entry, so
-        // the leader sends it a snapshot.
-        let start = CompactionPoint { index: (!voters.is_empty()).into(), term, offset: self.scan.end };
+        // The first index stands for all records before raft started. A member that joins later lacks this
+        // entry, so the leader sends it a snapshot. If there are such records, a learner may still have an
+        // earlier raft log, whose indexes must not be used again (ADR 0092).
+        let index = match self.scan.end {
+            0 => (!voters.is_empty()).into(),
+            _ => generation_start(term),
+        };
+        let start = CompactionPoint { index, term, offset: self.scan.end };
         let raft_id = own_id(&voters, self.options);
         // An empty disk needs no sync, because nothing depends on this write before the first vote or entry,
         // and writing those syncs this write too.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_codec::persisted::metadata::{BeginTransactionRecord, TopicRecord};
+use ottla_metadata::{MetadataEntry, records};
 use ottla_raft::{
     Files, InitialVoters, KeyChange, KeyValueStore, MemoryDisk, MessageType, MetadataLog, VoterChange,
     node_of, run_kafka,
@@ -113,6 +115,49 @@ fn adopts_a_quorum_that_has_grown() {
     world.kill(1, false);
     world.create("without-the-founder");
     assert_eq!(world.topics(world.leader().expect("elected")), 4);
+}
+
+#[test]
+fn replaces_the_raft_log_of_a_learner_when_the_single_voter_returns_from_kafka() {
+    let mut world = world(3, 1, true);
+    world.add(2, InitialVoters::Join);
+    (1..=2).for_each(|id| world.introduce(id));
+    (0..30).for_each(|number| world.create(&format!("before-{number}")));
+    world.until(5000, |world| world.topics(2) == 31);
+    leave_to_kafka(&mut world, 1);
+    world.start(1);
+    world.create("later");
+    world.until(10_000, |world| world.topics(2) == 32);
+    world.compare();
+}
+
+/// Such a snapshot would lack the transaction's records, and Kafka refuses an abort without a beginning.
+#[test]
+fn takes_no_snapshot_within_a_transaction_that_kafka_left_open() {
+    let mut world = world(4, 3, false);
+    world.wait_for_convergence();
+    (1..=3).for_each(|id| leave_to_kafka(&mut world, id));
+    let mut disk = world.members[&1].disk.clone();
+    let begin = disk.end();
+    let epoch = disk.epoch_at(begin - 1).expect("memory").expect("a batch");
+    let entries = [
+        MetadataEntry::at_level(BeginTransactionRecord::default(), i16::MAX),
+        MetadataEntry::at_level(TopicRecord::default().with_name("aborted".into()), i16::MAX),
+    ];
+    let bytes = records::encode(&entries, Millis(world.now)).expect("valid records");
+    disk.append(&[Batch::parse(&bytes, 0).expect("just built").stamp(begin, epoch)]).expect("memory");
+    (1..=3).for_each(|id| world.start(id));
+    // The abort follows the two records and the leader change.
+    let abort = begin + 3;
+    world.until(10_000, |world| {
+        (1..=3).for_each(|id| world.with(id, |core, _| core.request_snapshot()).expect("runs"));
+        world.members.values().all(|member| {
+            let snapshots = member.disk.snapshots().expect("memory");
+            assert!(snapshots.iter().all(|id| id.end_offset <= begin || id.end_offset > abort));
+            snapshots.iter().any(|id| id.end_offset > abort)
+        })
+    });
+    assert!((1..=3).all(|id| world.topics(id) == 1));
 }
 
 /// Kafka reads only the metadata logs, so a majority of them must have a change before anyone learns of it.

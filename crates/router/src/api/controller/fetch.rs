@@ -6,7 +6,8 @@
 //!
 //! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the
 //! observer has no records, or its log ends before the leader's log start, the response names the latest
-//! snapshot. Only committed records are served, so the log appears to end at the high watermark.
+//! snapshot. Only committed records are served. An observer may still keep uncommitted ones that the leader
+//! has too, because it can be a voter that now runs Kafka, whose acknowledgement the leader still counts.
 //!
 //! The response is sent immediately if it has records, a new high watermark, a truncation offset or a
 //! snapshot. Otherwise the request waits up to `max_wait_ms` for the log to grow.
@@ -182,7 +183,7 @@ impl MetadataFetchContext {
             return (self.refused(fetch, code), true);
         }
         let start = self.log.start();
-        let end = self.log.end();
+        let end = self.log.high_watermark();
         let validation = validate_fetch_position(&*self.log, fetch.from, fetch.last_epoch);
         let mut partition = PartitionReply {
             high_watermark: end,

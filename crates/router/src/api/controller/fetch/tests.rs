@@ -102,6 +102,17 @@ async fn returns_the_truncation_offset_when_logs_diverge() {
 }
 
 #[tokio::test]
+async fn neither_serves_nor_truncates_uncommitted_records() {
+    let (node, ..) = node(true, FakeLog { uncommitted: 2, ..FakeLog::new(0, &[1; 4]) });
+    for offset in 2..=4 {
+        let reply = ask(&node, 18, request(offset, 1, 1)).await;
+        let partition = &reply.topics[0].partitions[0];
+        assert!(partition.is_position_valid() && partition.records.is_empty(), "offset {offset}");
+        assert_eq!(partition.high_watermark, 2);
+    }
+}
+
+#[tokio::test]
 async fn returns_whole_batches_and_records_the_observer() {
     let (node, quorum, log) = node(true, FakeLog::new(0, &[1, 1, 1]));
     let reply = ask(&node, 18, request(1, 1, 1).with_max_bytes(1)).await;
@@ -201,6 +212,10 @@ impl MetadataLogView for Changing {
 
     fn end(&self) -> Offset {
         self.0.end()
+    }
+
+    fn high_watermark(&self) -> Offset {
+        self.0.high_watermark()
     }
 
     fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
