@@ -1,7 +1,9 @@
 """The source cluster is untrusted input. Its deletions never stop the copy.
 A partition that cannot be mirrored any further keeps its records, and reports the cause."""
 
+import os
 import shutil
+import signal
 import time
 
 import pytest
@@ -22,6 +24,7 @@ from harness.mirroring import (
     write,
 )
 from harness.nodes import compaction, view
+from harness.nodes.broker import cluster_id
 from harness.waiting import until
 from harness.wire import markers
 from harness.wire.connection import Connection
@@ -174,6 +177,24 @@ def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path, has_new_epo
     until_committed(destination, "readers", "orders", 8)
     [kept] = destination.data.glob("orders-0.*-stray/*.log")
     assert copy[-1] in batches(kept.read_bytes())
+
+
+def test_keeps_the_offsets_when_an_empty_cluster_replaces_the_source(pair):
+    source, destination = pair()
+    commit(source, "readers", filled(source, "orders"), 8)
+    mirror = Mirror(source, destination).create({"refresh.topics.interval.ms": "600000"})
+    until_committed(destination, "readers", "orders", 8)
+    # A failed request would make the mirror refresh its metadata, which names the cluster.
+    mirror.run("--pause")
+    os.kill(destination.pid, signal.SIGSTOP)
+    source.kill()
+    shutil.rmtree(source.data)
+    source.cluster_id = cluster_id()
+    commit(source.start(), "unrelated", filled(source, "other"), 1)
+    assert Client(source).ask("DeleteGroups", 1, {"GroupsNames": ["unrelated"]})["Results"][0]["ErrorCode"] == 0
+    os.kill(destination.pid, signal.SIGCONT)
+    time.sleep(3)
+    assert committed(destination, "readers", "orders") == (8, "")
 
 
 def test_changes_nothing_when_a_started_topic_is_unrelated(pair):

@@ -95,7 +95,14 @@ impl SourceMetadata {
         let groups = [(id.clone(), Ok(SourceGroup::default()))].into();
         let mut reader = GroupReader { client, to: Destination::Node(found.node_id.0), groups };
         let is_read = reader.offsets(&[GroupId(text(id))], true).await.is_ok();
-        is_read && reader.groups[id].as_ref().is_ok_and(|it| it.positions.is_empty() && !it.has_members)
+        if !is_read || !reader.groups[id].as_ref().is_ok_and(|it| it.positions.is_empty() && !it.has_members)
+        {
+            return false;
+        }
+        // An empty cluster that has taken over the address of a lost source would give the same answers.
+        let metadata = self.source.describe_topics(reader.to, &Default::default()).await;
+        metadata
+            .is_ok_and(|(_, it)| it.cluster_id.unwrap_or_default().escape_debug().eq(self.cluster_id.chars()))
     }
 
     /// Reads these groups. Returns those that could be read, and the errors of the others. With `is_exact`, a

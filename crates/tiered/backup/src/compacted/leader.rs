@@ -150,9 +150,12 @@ impl PartitionBackup {
             BackupStep::Continue => {}
             BackupStep::Renew | BackupStep::RenewAfterLoss => self.open_series = None,
         }
-        let is_up_to_date = self.write(deps, &log, now).await?;
+        let (is_up_to_date, size) = self.write(deps, &log, now).await?;
         self.reuses_epoch = Some(false);
         self.replica.forget_loss_as_leader();
+        // The wait comes last. The object's time must be close to the time at which the log was read, and a
+        // loss during the wait must not be forgotten.
+        deps.tiering.take_upload_quota(size as usize).await;
         Ok(is_up_to_date)
     }
 
@@ -178,18 +181,18 @@ impl PartitionBackup {
         Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
     }
 
-    /// Writes the next chunk of the open series, or the first chunk of a new series. Returns true if the
-    /// chunk reaches the last stable offset.
+    /// Writes the next chunk of the open series, or the first chunk of a new series. Returns whether the
+    /// chunk reaches the last stable offset, and its size in bytes.
     async fn write(
         &mut self,
         deps: &BackupDependencies,
         log: &LogState,
         now: Millis,
-    ) -> Result<bool, String> {
+    ) -> Result<(bool, u64), String> {
         let last = self.open_series.map(|open_series| open_series.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
         let guard = last.is_none().then(|| self.replica.keep_tombstones());
-        let memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
+        let _memory = deps.tiering.bucket().reserve(source::chunk_memory(log.size)).await;
         let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
             |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
         )?;
@@ -207,7 +210,7 @@ impl PartitionBackup {
         let may_miss = self.open_series.is_some_and(|it| it.may_miss_tombstones(retention_ms, latest));
         if contents.is_compacted && may_miss && !is_guarded {
             self.open_series = None;
-            return Ok(false);
+            return Ok((false, 0));
         }
         // The id of a new series, which is only used if there is no series to continue.
         let new_series =
@@ -233,10 +236,7 @@ impl PartitionBackup {
         self.next_number = chunk.series.number.saturating_add(1);
         self.open_series =
             Some(SeriesSummary::with_chunk(self.open_series, &StoredChunk { chunk, size, modified: now }));
-        drop(memory);
-        // The wait comes last, because the object's time must be close to the time at which the log was read.
-        deps.tiering.take_upload_quota(size as usize).await;
-        Ok(chunk.is_restore_point)
+        Ok((chunk.is_restore_point, size))
     }
 
     /// Finds the series to continue, and the obsolete chunks.
