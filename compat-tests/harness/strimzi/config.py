@@ -130,4 +130,6 @@ def server_config(spec: Spec, node: int) -> dict[str, str]:
 def log4j2(spec: Spec) -> dict[str, str]:
     """Returns the keys of `log4j2.properties`."""
     keys = {"appender.console.type": "Console", "rootLogger.level": "INFO", "monitorInterval": "30"}
-    return keys | {"logger.requests.name": "kafka.network.RequestChannel$", "logger.requests.level": "WARN"} | spec.loggers
+    return (
+        keys | {"logger.requests.name": "kafka.network.RequestChannel$", "logger.requests.level": "WARN"} | spec.loggers
+    )

@@ -134,7 +134,9 @@ class Operator:
         if not (quorum := self.quorum()):
             return False
         times = {voter["ReplicaId"]: voter["LastCaughtUpTimestamp"] for voter in quorum["CurrentVoters"]}
-        recent = [at for at, time in times.items() if time >= 0 and times[quorum["LeaderId"]] - time < _FETCH_TIMEOUT_MS]
+        recent = [
+            at for at, time in times.items() if time >= 0 and times[quorum["LeaderId"]] - time < _FETCH_TIMEOUT_MS
+        ]
         return len(times) == 1 or len(set(recent) - {node}) > len(times) // 2
 
     def _keeps_min_isr_without(self, node: int) -> bool:

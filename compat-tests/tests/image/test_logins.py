@@ -58,4 +58,4 @@ def test_keeps_its_data_when_the_command_runs_again(container, volume):
     mounts = {"/kafka": volume()}
     container(VARIABLES, mounts).start(COMMAND).remove()
     node = container(VARIABLES, mounts).start(COMMAND.replace("second word", "changed"))
-    assert accepts(node, SCRAM, "app", "second word")
+    assert "users keep their passwords" in node.log and accepts(node, SCRAM, "app", "second word")

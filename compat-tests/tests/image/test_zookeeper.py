@@ -24,7 +24,8 @@ def test_refuses_second_broker_when_its_variables_are_equal(container, tmp_path)
         # The second broker waits for longer than a session lasts without pings.
         refused = pod(9094, START_TIMEOUT="10").refusal()
         assert "may be one of several, because another broker uses" in refused
-        pod(9096, **{CONNECT: f"{address}/other-cluster"}).start()
+        in_brackets = address.replace("127.0.0.1", "[::ffff:127.0.0.1]")
+        pod(9096, **{CONNECT: f"{in_brackets}/other-cluster"}).start()
         first.remove()
         pod(9092).start()
 

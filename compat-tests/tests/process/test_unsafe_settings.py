@@ -82,6 +82,14 @@ def test_starts_when_the_shell_has_variables_of_an_application(new_broker):
     assert "hunter2" not in broker.log
 
 
+@OWN
+def test_starts_when_a_log_level_is_invalid(new_broker):
+    broker = new_broker()
+    # The list syntax of compose files keeps such quotes.
+    broker.prefix = ("env", 'KAFKA_LOG4J_LOGGERS="kafka.controller=INFO"')
+    assert "is not a log level" in broker.start().log
+
+
 def test_serves_scram_when_plain_has_no_login_module(new_broker, tmp_path):
     mechanism = "SCRAM-SHA-512"
     (tmp_path / "jaas.conf").write_text(f"KafkaServer {{ {sasl.module(mechanism)} }};")

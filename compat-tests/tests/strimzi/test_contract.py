@@ -1,5 +1,6 @@
 """What Strimzi's operator expects of an image: scripts, Secrets, stable settings and metrics."""
 
+import shutil
 import ssl
 import urllib.request
 from types import SimpleNamespace
@@ -15,6 +16,7 @@ from harness.clients.visitor import Visitor
 from harness.nodes.certificates import CA, librdkafka
 from harness.strimzi import config
 from harness.strimzi.operator import Operator
+from harness.strimzi.pod import USER
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection, Place
@@ -101,7 +103,7 @@ def test_opens_metrics_to_other_pods_when_the_cluster_asks_for_them(strimzi_clus
 
 
 @pytest.mark.long
-def test_explains_why_a_pod_cannot_start(strimzi_cluster):
+def test_explains_why_a_pod_cannot_start(strimzi_cluster, tmp_path):
     operator = strimzi_cluster(BOTH).start()
     operator.pods[0].terminate()
     operator.pods[0].remove()
@@ -114,6 +116,15 @@ def test_explains_why_a_pod_cannot_start(strimzi_cluster):
         return pod.log
 
     assert "set runAsUser: 1001" in refusal(user=1000)
+
+    # A volume returns to the pool with an outdated metadata log, and is chosen for the metadata.
+    current, outdated = (tmp_path / f"s-pool-0/data-{volume}/kafka-log0/__cluster_metadata-0" for volume in (0, 1))
+    outdated.mkdir(parents=True)
+    shutil.chown(outdated.parent, USER)
+    operator.spec.volumes, operator.spec.metadata_volume = 2, 1
+    assert "Delete the outdated one" in refusal() and list(current.glob("*.log"))
+    operator.spec.volumes, operator.spec.metadata_volume = 1, 0
+
     del operator.secrets.data["s-trustbundle"]["clients-ca.crt"]
     assert "the Secret st/s-trustbundle has no key clients-ca.crt" in refusal()
     (operator.secrets.account / "token").write_text("expired")

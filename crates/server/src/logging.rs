@@ -45,11 +45,11 @@ pub(crate) fn loggers() -> Loggers {
 /// Starts logging for the process. The levels come from `OTTLA_LOG` (`info,ottla_raft=debug`), or from
 /// `KAFKA_LOG4J_ROOT_LOGLEVEL` and `KAFKA_LOG4J_LOGGERS`, the variables of Kafka's image. The default is
 /// INFO. `main` calls this once, before there are other threads, because it reads the local time zone.
-/// The lines go to standard output, unless `to_stderr` is set.
+/// The lines go to standard output, unless `to_stderr` is set. An invalid level or `OTTLA_LOG_FORMAT` causes
+/// a warning.
 ///
 /// # Errors
-/// An invalid level or `OTTLA_LOG_FORMAT`, in which case logging uses the default and the caller prints the
-/// error. If the output thread cannot be started, there is no logging at all.
+/// The output thread cannot be started, so there is no logging at all.
 pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>, to_stderr: bool) -> Result<(), String> {
     let levels = levels(environment);
     let problem = levels.as_ref().err().cloned();
@@ -77,7 +77,10 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>, to_stderr:
         let _ = CURRENT.set(Loggers::new(levels, apply));
         ottla_service::flush_log_with(Box::new(move |timeout| output.flush(timeout)));
     }
-    problem.or(is_json.err()).map_or(Ok(()), Err)
+    for problem in problem.into_iter().chain(is_json.err()) {
+        tracing::warn!("{problem}. The default applies");
+    }
+    Ok(())
 }
 
 /// True if the environment selects JSON as the format.
