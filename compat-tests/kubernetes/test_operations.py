@@ -166,6 +166,9 @@ def test_restarts_old_pod_when_new_settings_are_refused(release):
     release.kubectl("exec", "ottla-0", "--", "kill", "1")
     slowly("a restart", lambda: "ottla-0" in release.crashes())
     slowly("the old pod", lambda: "Kafka Server started" in release.kubectl("logs", "ottla-0"))
+    slowly(
+        "the old pod to be in sync", lambda: release.get("pods")["ottla-0"]["status"]["containerStatuses"][0]["ready"]
+    )
     release.deploy(replicas=3)
     assert release.registered() == [0, 1, 2]
 

@@ -64,11 +64,15 @@ def test_allows_a_repair_when_a_broker_is_down(release):
     release.helm("rollback", "ottla")
     release.settle()
 
-    file = stop(release, "ottla-0")
+    file, stopped = stop(release, "ottla-0"), release.pods()["ottla-0"]
     release.install(skipChecks=True, **CHANGE)
     assert template(release) != first
+    # While the other two pods restart, none may be ready, and the hook would then allow the rollback.
+    slowly("the update to reach the stopped pod", lambda: release.pods().get("ottla-0", stopped) != stopped)
     with pytest.raises(Failed, match="these are not ready: ottla-0"):
         release.helm("rollback", "ottla", "1")
+    with pytest.raises(Failed, match="another operation"):
+        release.install(skipChecks=True)
     release.helm("rollback", "ottla", "1", "--no-hooks")
     assert template(release) == first
     file.unlink()

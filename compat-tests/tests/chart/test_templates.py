@@ -20,6 +20,7 @@ SECURE = {"name": "secure", "port": 9093, "protocol": "SASL_SSL"}
 EXTERNAL = {"name": "external", "port": 9094, "protocol": "PLAINTEXT", "type": "NodePort", "nodePort": 30092}
 TLS = {"tls": {"secretName": "tls"}}
 SASL_NODES = {"nodes": {"protocols": ["SASL_PLAINTEXT"], "secretName": "nodes"}}
+NO_POLICY = {"networkPolicy": {"enabled": False}}
 
 
 @pytest.fixture(scope="module")
@@ -188,12 +189,27 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"listeners": [EXTERNAL | {"sourceRanges": ["10.0.0.0/8"]}]}, "protects only load balancers"),
         ({"listeners": [PLAIN | {"peers": [{}]}, EXTERNAL]}, "Give that one peers"),
         ({"console": {"service": True}, "listeners": [PLAIN | {"peers": [{}]}]}, "Set networkPolicy.console"),
+        ({"listeners": [PLAIN | {"peers": [{}]}], **NO_POLICY}, "peers would protect nothing"),
+        ({"networkPolicy": {"enabled": False, "metrics": [{}]}}, "peers would protect nothing"),
+        ({"listeners": [SECURE], **TLS, **NO_POLICY}, "Remove PLAINTEXT from nodes.protocols"),
         ({"monitoring": {"prometheusRule": True}}, "Set monitoring.podMonitor"),
     ],
 )
 def test_refuses_values_when_they_are_unsafe(render, values, message):
     with pytest.raises(Failed, match=re.escape(message)):
         render(**values)
+
+
+@pytest.mark.parametrize(
+    "values", [{}, {"listeners": [PLAIN, SECURE], **TLS}, {"listeners": [SECURE], **TLS, **SASL_NODES}]
+)
+def test_needs_no_network_policy_when_no_value_relies_on_it(render, values):
+    assert "NetworkPolicy/ottla" not in render(**values, **NO_POLICY)
+
+
+def test_stays_in_its_namespace_when_the_admission_policy_is_off(render):
+    objects = render(refuseManualScaling=False, controllers={"separate": True}, listeners=[EXTERNAL])
+    assert {one["metadata"].get("namespace") for one in objects.values()} == {"shop"}
 
 
 def test_accepts_variables_when_the_chart_lacks_their_keys(render):
@@ -243,6 +259,19 @@ def test_gives_valid_settings_when_tiering_is_on(render, tmp_path):
     own = "node.id=3\nprocess.roles=broker\nlisteners=INTERNAL-PLAINTEXT://:9070,CLIENTS://:9092\n"
     file.write_text(f"{objects['ConfigMap/ottla']['data']['server.properties']}{own}")
     assert "ottla.remote.storage.url=s3://bucket/prefix" in run(str(settings.OTTLA_BIN), "--print-config", str(file))
+
+
+def test_turns_the_console_off_when_a_node_is_only_a_controller(render, tmp_path):
+    objects = render(controllers={"separate": True}, console={"service": True}, config={"ottla.console.mode": "on"})
+    files = objects["ConfigMap/ottla"]["data"]
+    variables = pod(objects, "ottla-controller")["spec"]["containers"][0]["env"]
+    environment = [f"{one['name']}={one['value']}" for one in variables if "value" in one]
+    script = files["configure"].replace(". /chart/library", files["library"])
+    command = ["env", *environment, "bash", "-c", script, "configure", "ottla-controller-1"]
+    file = tmp_path / "server.properties"
+    file.write_text(run(*command, stdin=files["server.properties"]))
+    printed = run(str(settings.OTTLA_BIN), "--print-config", str(file))
+    assert all(line in printed for line in ("node.id=1001", "ottla.console.mode=off"))
 
 
 def test_has_all_alerts_when_monitoring_is_on(render):

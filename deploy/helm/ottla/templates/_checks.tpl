@@ -33,6 +33,9 @@
   {{- end }}
 {{- end }}
 {{- include "ottla.listenerChecks" . }}
+{{- if not .Values.networkPolicy.enabled }}
+  {{- include "ottla.checksWithoutPolicy" . }}
+{{- end }}
 
 {{- /* `helm template` sees no running release. Then the start script still protects the volumes. */}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace $name).data }}
@@ -82,5 +85,21 @@
 {{- end }}
 {{- if eq (contains "SASL" (join "," .Values.nodes.protocols)) (empty .Values.nodes.secretName) }}
   {{- fail "SASL between nodes needs both nodes.secretName and SASL_SSL or SASL_PLAINTEXT in nodes.protocols. Set the other one." }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses values that suggest a protection which only the network policy would give. */}}
+{{- define "ottla.checksWithoutPolicy" -}}
+{{- $hasPeers := or .Values.networkPolicy.metrics .Values.networkPolicy.console }}
+{{- $isOpen := false }}
+{{- range .Values.listeners }}
+  {{- $hasPeers = or $hasPeers .peers }}
+  {{- $isOpen = or $isOpen (not (or .requireClientCertificates (hasPrefix "SASL" .protocol))) }}
+{{- end }}
+{{- if $hasPeers }}
+  {{- fail "The lists of peers would protect nothing. Set networkPolicy.enabled, or remove them." }}
+{{- end }}
+{{- if and (not $isOpen) (has "PLAINTEXT" .Values.nodes.protocols) }}
+  {{- fail "All pods could avoid authentication through the nodes' ports. Remove PLAINTEXT from nodes.protocols, or set networkPolicy.enabled." }}
 {{- end }}
 {{- end }}
