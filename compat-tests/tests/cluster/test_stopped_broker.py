@@ -51,7 +51,10 @@ def test_answers_no_waiting_fetch_without_controlled_shutdown(new_cluster):
     staying, stopping = cluster.brokers
     writes.create(cluster, "t", [[stopping.number, staying.number]])
     with Connection(stopping) as connection:
-        until("a leader", lambda: requests.only_partition(connection.ask(*requests.fetch(12, "t")), "t", 0)["ErrorCode"] == 0)
+        until(
+            "a leader",
+            lambda: requests.only_partition(connection.ask(*requests.fetch(12, "t")), "t", 0)["ErrorCode"] == 0,
+        )
         connection.send(requests.fetch(12, "t", MinBytes=1, MaxWaitMs=600_000))
         stopping.terminate()
         assert connection.closed()

@@ -7,7 +7,7 @@ use ottla_types::Clock;
 
 use crate::{
     BrokerConnections, DispatchTable, Loggers, MetadataLogView, SupportedApi,
-    api::{incremental_alter_configs::IncrementalAlterConfigs, *},
+    api::*,
     configs::direct::ControllerConfigs,
     controller_request::OnController,
     prelude::*,
@@ -203,7 +203,10 @@ fn operator_lines() -> Vec<ApiRegistration<ControllerServices>> {
             loggers: s.loggers.clone(),
         }),
         line(configs::<AlterConfigsRequest>),
-        line(|s| IncrementalAlterConfigs::on_controller(configs(s), s.node_id, s.loggers.clone())),
+        line(|s| {
+            let loggers = s.loggers.clone();
+            incremental_alter_configs::IncrementalAlterConfigs::on_controller(configs(s), s.node_id, loggers)
+        }),
         line(command::<ElectLeadersRequest>),
         line(command::<AlterPartitionReassignmentsRequest>),
         line(|s| controller::list_partition_reassignments::ListPartitionReassignments {

@@ -22,7 +22,7 @@ use ottla_types::Clock;
 
 use crate::{
     ControllerForwarder, DeletedTopics, Loggers, PeerHealth,
-    api::{fetch::FetchOptions, incremental_alter_configs::IncrementalAlterConfigs, *},
+    api::{fetch::FetchOptions, *},
     configs::broker_config::{BrokerConfigValidator, CheckFiles},
     controller_request::OnController,
     controllers::{Forwarded, StreamsTopics},
@@ -494,7 +494,12 @@ fn lines() -> Vec<ApiRegistration<Services>> {
         line(|s| describe_log_dirs::DescribeLogDirs::new(s.replicas.clone(), &s.config.dirs.log_dirs)),
         line(command::<CreatePartitionsRequest>),
         line(|s| {
-            IncrementalAlterConfigs::on_broker(command(s), s.node_id, config_validator(s), s.loggers.clone())
+            incremental_alter_configs::IncrementalAlterConfigs::on_broker(
+                command(s),
+                s.node_id,
+                config_validator(s),
+                s.loggers.clone(),
+            )
         }),
         line(|s| offset_for_leader_epoch::OffsetForLeaderEpoch {
             replicas: s.replicas.clone(),

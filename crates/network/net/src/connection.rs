@@ -161,7 +161,8 @@ struct ActiveConnection<'a> {
     /// True if the next request must wait until all of `pending_responses` are sent. Meaningless while
     /// `pending_responses` is empty.
     next_must_wait: bool,
-    /// True if the last request has [`NextRequest::WhenDone`]. Meaningless while `pending_responses` is empty.
+    /// True if the last request has [`NextRequest::WhenDone`]. Meaningless while `pending_responses` is
+    /// empty.
     outlives_client: bool,
     /// True if the last request has reserved all the memory that it needs while it waits, so that the next
     /// one may exceed the limit on requests in flight.

@@ -77,7 +77,15 @@ fn parse<'a>(path: &[&'a str], text: &'a str) -> Module<'a> {
 }
 
 /// Returns the module that defines the item at `path`, or `None` if the item belongs to another crate.
-fn owner<'a>(modules: &BTreeMap<Path<'a>, Module<'a>>, path: &[&'a str]) -> Option<Path<'a>> {
+/// `seen` has the paths that were tried, because a parent and its child may import `*` from each other.
+fn owner<'a>(
+    modules: &BTreeMap<Path<'a>, Module<'a>>,
+    path: &[&'a str],
+    seen: &mut BTreeSet<Path<'a>>,
+) -> Option<Path<'a>> {
+    if !seen.insert(path.to_vec()) {
+        return None;
+    }
     let (at, module) = (0..=path.len()).rev().find_map(|len| modules.get_key_value(&path[..len]))?;
     let Some(&name) = path.get(at.len()).filter(|name| **name != "*" && !module.items.contains(**name))
     else {
@@ -86,7 +94,7 @@ fn owner<'a>(modules: &BTreeMap<Path<'a>, Module<'a>>, path: &[&'a str]) -> Opti
     module.imports.iter().find_map(|import| {
         let (&last, from) = import.split_last()?;
         let may_have_name = (last == name || last == "*") && from != &at[..] && modules.contains_key(from);
-        may_have_name.then(|| owner(modules, &[from, &path[at.len()..]].concat()))?
+        may_have_name.then(|| owner(modules, &[from, &path[at.len()..]].concat(), seen))?
     })
 }
 
@@ -100,7 +108,7 @@ fn circles(files: &[(&str, &str)]) -> Vec<String> {
     }
     let mut edges = BTreeSet::new();
     for (from, module) in &modules {
-        for to in module.imports.iter().filter_map(|import| owner(&modules, import)) {
+        for to in module.imports.iter().filter_map(|import| owner(&modules, import, &mut BTreeSet::new())) {
             if let Some(fork) = from.iter().zip(&to).position(|(a, b)| a != b) {
                 edges.insert((from[..=fork].join("::"), to[..=fork].join("::")));
             }
