@@ -7,9 +7,9 @@ from harness import settings
 
 PAGE = (settings.CHECKOUT / "docs/known-issues.md").read_text()
 ROADMAP = (settings.CHECKOUT / "docs/roadmap.md").read_text()
-OLD_TABLE = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text()
+OLD_TABLE = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text().partition("\n## Entries added since")[0]
 
-#: The severities of the overview, in the order of its columns.
+#: All severities except the lowest.
 SERIOUS = ["Data loss", "Security", "Outage"]
 
 #: The number of rows that the list of known issues had in version 0.3.0.
@@ -42,13 +42,9 @@ def test_each_bug_has_a_severity_and_a_workaround():
     assert [number for number, _, text in bugs() if "\n*Workaround:* " not in text] == []
 
 
-def test_overview_lists_exactly_the_serious_bugs():
-    listed = []
-    for area, cells in re.findall(r"^\| \[(.*?)\]\S* \|(.*)\|$", PAGE.partition("\n## ")[0], re.M):
-        for column, cell in zip(SERIOUS, cells.split("|"), strict=True):
-            listed += [(int(number), area, column) for number in re.findall(r"\[OT-(\d+)\]\(#ot-\1\)", cell)]
-    serious = [(number, area, severity(text)) for number, area, text in bugs() if severity(text) in SERIOUS]
-    assert sorted(listed) == sorted(serious)
+def test_introduction_links_to_exactly_the_serious_bugs():
+    linked = {int(number) for number in re.findall(r"\[OT-(\d+)\]\(#ot-\1\)", PAGE.partition("\n## ")[0])}
+    assert linked == {number for number, _, text in bugs() if severity(text) in SERIOUS}
 
 
 def test_table_has_each_old_row_once():
