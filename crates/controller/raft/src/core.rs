@@ -127,6 +127,8 @@ pub struct Core<M: StateMachine> {
     is_resigning: bool,
     /// The leader and epoch in Kafka's `quorum-state` file.
     recorded: (Option<NodeId>, LeaderEpoch),
+    /// The last epoch in which a write of that file failed, so that the error is logged only once.
+    failed_epoch: Option<LeaderEpoch>,
     /// Sender and reason of the last rejected message, so that a rejection is logged only once although
     /// members resend a message several times a second.
     last_refusal: Option<(u64, String)>,
@@ -212,6 +214,7 @@ impl<M: StateMachine> Core<M> {
             next_handover: Millis(0),
             is_resigning: false,
             recorded: (None, recorded_epoch),
+            failed_epoch: None,
             last_refusal: None,
             options,
         };

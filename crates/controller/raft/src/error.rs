@@ -65,6 +65,17 @@ pub enum RaftError {
         /// Description of the problem.
         why: String,
     },
+    /// The newest snapshot ends within a batch, as one of Kafka 3 can (KAFKA-17713). A raft entry is a whole
+    /// batch, so raft's log cannot begin there.
+    #[error(
+        "the newest metadata snapshot ends within a batch, at offset {offset}, which is a bug of Kafka 3. \
+         Run Kafka on all controllers again until this one has a newer .checkpoint file, which takes an hour \
+         by default (metadata.log.max.snapshot.interval.ms)"
+    )]
+    SnapshotWithinBatch {
+        /// End offset of the snapshot.
+        offset: Offset,
+    },
     /// The metadata log is corrupt, and raft's log no longer has that part.
     #[error(
         "{}, and raft's log does not reach back to it: restore the metadata directory from a copy, or add a \

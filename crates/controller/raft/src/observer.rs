@@ -266,7 +266,8 @@ impl Observer {
             if snapshot.end_offset <= 0 || snapshot.epoch < 0 {
                 return self.on_malformed_response("an incomplete snapshot id");
             }
-            if snapshot.end_offset <= end.offset {
+            // A snapshot of a later epoch also replaces a longer log, whose tail was never committed.
+            if snapshot.end_offset <= end.offset && snapshot.epoch <= end.epoch {
                 return self.on_malformed_response("a snapshot of records that this node has");
             }
             self.next_request = NextRequest::Snapshot { id: snapshot, position: 0 };

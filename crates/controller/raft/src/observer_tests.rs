@@ -88,6 +88,14 @@ fn truncates_a_diverging_log_and_replaces_an_old_one() {
     assert_eq!(observer.next_request(), NextRequest::Snapshot { id, position: 0 });
 }
 
+#[test]
+fn fetches_a_snapshot_of_a_later_epoch_when_its_own_log_is_longer() {
+    let mut response = answer(ErrorCode::NONE, 3, 5);
+    partition(&mut response).snapshot_id = WireId::default().with_end_offset(5).with_epoch(4);
+    let id = SnapshotId { end_offset: 5, epoch: 4 };
+    assert_eq!(observer().on_fetch_response(response, END), Action::BeginSnapshot(id));
+}
+
 fn piece(position: i64, size: i64, bytes: &'static [u8]) -> FetchSnapshotResponse {
     use ottla_codec::messages::fetch_snapshot_response as wire;
     let one = wire::PartitionSnapshot::default()
@@ -146,7 +154,7 @@ fn reports_malformed_answers_and_foreign_clusters() {
     partition(&mut half).diverging_epoch = EpochEndOffset::default().with_epoch(2);
     assert!(matches!(observer().on_fetch_response(half, END), Action::Wait(Some(_))));
     let mut behind = answer(ErrorCode::NONE, 3, 5);
-    partition(&mut behind).snapshot_id = WireId::default().with_end_offset(5).with_epoch(4);
+    partition(&mut behind).snapshot_id = WireId::default().with_end_offset(5).with_epoch(END.epoch);
     assert!(matches!(observer().on_fetch_response(behind, END), Action::Wait(Some(_))));
 }
 

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::Offset;
 
+use crate::node_of;
+
 /// Maximum number of members. Further ones are ignored, and a message that names more is rejected.
 pub(crate) const MAX_MEMBERS: usize = 1000;
 
@@ -94,6 +96,13 @@ impl VoterReports {
     pub(crate) fn missing(&self, known_voters: &[u64]) -> Vec<u64> {
         let voters = self.voters(known_voters).into_iter();
         voters.filter(|id| *id != self.own && !self.reports.contains_key(id)).collect()
+    }
+
+    /// True if a member has reported other nodes as the voters, because a change has not reached all logs.
+    pub(crate) fn disagree(&self, known_voters: &[u64]) -> bool {
+        let nodes = |voters: &[u64]| voters.iter().map(|id| node_of(*id)).collect::<BTreeSet<_>>();
+        let lists = self.reports.values().map(|report| &report.voters[..]).chain([known_voters]);
+        lists.filter(|voters| !voters.is_empty()).map(nodes).collect::<BTreeSet<_>>().len() > 1
     }
 
     /// Returns a position that covers every entry that this member may have acknowledged, or `None` while

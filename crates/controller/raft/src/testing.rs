@@ -102,6 +102,7 @@ struct Contents {
     synced_log: MemoryLog,
     files: BTreeMap<SnapshotId, Bytes>,
     recorded_epoch: Option<LeaderEpoch>,
+    refuses_epochs: bool,
     ignores_log_syncs: bool,
     /// Number of writes that still succeed; `None` for no limit.
     writes_left: Option<u64>,
@@ -170,6 +171,11 @@ impl MemoryDisk {
     /// Makes syncs of the metadata log do nothing from now on, to inject a bug.
     pub fn ignore_log_syncs(&self) {
         self.contents().ignores_log_syncs = true;
+    }
+
+    /// Sets whether writes of `quorum-state` fail.
+    pub fn refuse_epochs(&self, refuses: bool) {
+        self.contents().refuses_epochs = refuses;
     }
 
     /// Returns a copy of the log.
@@ -304,7 +310,11 @@ impl Files for MemoryDisk {
     }
 
     fn record_epoch(&mut self, epoch: LeaderEpoch, _: Option<NodeId>) -> Result<(), RaftError> {
-        self.contents().recorded_epoch = Some(epoch);
+        let mut contents = self.contents();
+        if contents.refuses_epochs {
+            return Err(RaftError::Log("the disk refuses quorum-state".into()));
+        }
+        contents.recorded_epoch = Some(epoch);
         Ok(())
     }
 

@@ -293,7 +293,9 @@ impl ObserverStore {
             self.applied =
                 applied.with_context(|| format!("Reading the snapshot {}", id.path(&self.dir).display()))?;
             self.snapshot = Some(id);
-            if self.log.end() < id.end_offset {
+            // The node may have stopped after it stored a leader's snapshot, but before it reset the log.
+            let end = self.end();
+            if end.offset < id.end_offset || end.epoch < id.epoch {
                 self.log.reset(id.end_offset)?;
             }
             break;

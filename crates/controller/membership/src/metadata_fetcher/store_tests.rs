@@ -185,6 +185,28 @@ fn replaces_its_log_only_by_an_intact_snapshot() {
 }
 
 #[test]
+fn resets_a_longer_log_when_a_snapshot_has_a_later_epoch() {
+    let source = tempfile::tempdir().expect("a directory");
+    let mut leader = open(source.path(), 10);
+    leader.append(batch(0, 2, "a")).expect("the disk works").expect("appended");
+    leader.apply_to(1).expect("applied");
+    let id = SnapshotId { end_offset: 1, epoch: 2 };
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path(), u64::MAX);
+    for (offset, name) in [(0, "lost"), (1, "lost-too")] {
+        store.append(batch(offset, 1, name)).expect("the disk works").expect("appended");
+    }
+    store.sync().expect("synced");
+    std::fs::copy(id.path(&leader.log.path()), id.path(&store.log.path())).expect("copied");
+    drop(store);
+
+    let store = open(dir.path(), u64::MAX);
+    assert_eq!(store.end(), LogEnd { offset: 1, epoch: 2 });
+    assert_eq!(topics(&store), ["a"]);
+}
+
+#[test]
 fn refuses_corrupt_batches_and_gaps() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open(dir.path(), u64::MAX);

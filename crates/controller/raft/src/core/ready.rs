@@ -45,10 +45,10 @@ impl<M: StateMachine> Core<M> {
         let sync = ready.must_sync();
         let hard_state = ready.hs().cloned();
         self.write_entries(entries, hard_state.as_ref(), sync)?;
-        if !ready.persisted_messages().is_empty() {
-            self.record_epoch();
+        // Unless `quorum-state` has the epoch, Kafka could vote in it again. Raft tolerates lost messages.
+        if !ready.persisted_messages().is_empty() && self.record_epoch() {
+            self.transmit(ready.take_persisted_messages(), out);
         }
-        self.transmit(ready.take_persisted_messages(), out);
         let mut light = self.raw_node.advance(ready);
         self.transmit(light.take_messages(), out);
         if let Some(commit) = light.commit_index() {

@@ -220,6 +220,14 @@ impl<M: StateMachine> Core<M> {
         if now >= rejoining.next_warning {
             rejoining.next_warning = now.plus(WARNING_INTERVAL_MS);
             warn_of_wait(&rejoining.reports.missing(&voters));
+            if self.raw_node.raft.leader_id == INVALID_ID && rejoining.reports.disagree(&voters) {
+                tracing::warn!(
+                    "The controllers disagree about the voters, because a change of them is unfinished. If \
+                     they have just switched from Kafka and elect no leader, start Kafka on all of them \
+                     again. Switch when kafka-metadata-quorum.sh describe --replication shows the intended \
+                     voters without lag. No metadata is lost"
+                );
+            }
         }
         let mut recipients = rejoining.reports.recipients(&voters);
         recipients.extend(Some(self.raw_node.raft.leader_id).filter(|id| *id != INVALID_ID));

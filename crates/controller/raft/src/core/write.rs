@@ -94,18 +94,24 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Updates Kafka's `quorum-state` file after a change of the epoch, or once the epoch has a leader.
-    pub(super) fn record_epoch(&mut self) {
+    /// Returns true if the file has the current epoch.
+    ///
+    /// A failed write is repeated in the next round, because the process may only be out of file descriptors.
+    pub(super) fn record_epoch(&mut self) -> bool {
         let leader = self.leader();
         let epoch = epoch_of(self.raw_node.raft.term);
         let (recorded_leader, recorded_epoch) = self.recorded;
         if epoch == recorded_epoch && (leader.is_none() || leader == recorded_leader) {
-            return;
+            return true;
         }
-        self.recorded = (leader, epoch);
-        // An error is only logged, because only a Kafka controller that takes over this directory needs the
-        // file.
-        if let Err(error) = self.files.record_epoch(epoch, leader) {
-            tracing::warn!("Cannot write quorum-state: {error}");
+        match self.files.record_epoch(epoch, leader) {
+            Ok(()) => self.recorded = (leader, epoch),
+            Err(_) if self.failed_epoch.replace(epoch) == Some(epoch) => {}
+            Err(error) => tracing::error!(
+                "Cannot write quorum-state: {error}. Until it can, this controller neither votes nor \
+                 acknowledges records in a new epoch"
+            ),
         }
+        self.recorded.1 == epoch
     }
 }

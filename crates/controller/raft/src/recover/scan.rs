@@ -45,9 +45,9 @@ impl LogScan {
         selection: &SnapshotSelection,
         raft_start: Option<Offset>,
     ) -> Result<Option<RaftError>, RaftError> {
-        if log.end() < self.end {
+        if self.supersedes(log) {
             // The node may have stopped after it installed a leader's snapshot, but before it reset the log
-            // to the snapshot's end. Complete that step now.
+            // to the snapshot's end. Complete that step now, as Kafka does.
             log.reset(self.end)?;
         }
         let corruption = if log.start() > self.end {
@@ -76,6 +76,14 @@ impl LogScan {
         Ok(None)
     }
 
+    /// True if the snapshot is later than the whole log, by offset or by epoch. The scan must not have begun.
+    fn supersedes(&self, log: &dyn MetadataLog) -> bool {
+        // No checksum covers an epoch, so the batch at the snapshot's end must confirm the last one. If
+        // either is unreadable, the scan deals with it.
+        let is_older = |end: Offset| matches!(log.epoch_at(end - 1), Ok(Some(epoch)) if epoch < self.epoch);
+        log.end() < self.end || (log.start() < self.end && is_older(self.end) && is_older(log.end()))
+    }
+
     /// Truncates the log to its intact batches.
     pub(super) fn truncate_log(&self, log: &mut dyn MetadataLog) -> Result<(), RaftError> {
         match log.start() > self.end {
@@ -90,11 +98,13 @@ impl LogScan {
         let header = &batch.header;
         let corrupt = |why| RaftError::Corrupt { offset: self.end, why };
         batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
-        // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum
-        // does not cover offsets, so they are checked here.
         let base = header.base_offset;
-        let is_early = base < self.end && !self.headers.is_empty();
-        if base > self.end || is_early || header.next_offset() <= self.end {
+        if self.headers.is_empty() && base < self.end && self.end < header.next_offset() {
+            // This must not count as corruption, because truncating the log could lose committed records.
+            return Err(RaftError::SnapshotWithinBatch { offset: self.end });
+        }
+        // The checksum does not cover offsets, so they are checked here.
+        if base != self.end || header.next_offset() <= self.end {
             return Err(corrupt(format!("the batch there has offset {base}")));
         }
         self.end = header.next_offset();

@@ -47,8 +47,7 @@ pub fn run_kafka(
     let mut ends = vec![leader.disk.end()];
     for voter in others.iter_mut().filter(|voter| voter.epoch() == epoch) {
         let count = if pick(2) == 0 { usize::MAX } else { pick(4) };
-        voter.fetch(&leader, count);
-        ends.push(voter.disk.end());
+        ends.push(voter.fetch(&leader, count));
     }
     ends.sort_unstable_by(|one, other| other.cmp(one));
     // Only a record of its own epoch on a majority lets a leader advance the high watermark.
@@ -61,9 +60,9 @@ pub fn run_kafka(
 impl KafkaVoter {
     fn start(id: NodeId, disk: MemoryDisk) -> Self {
         let mut voter = Self { id, disk };
-        let snapshot_end = voter.snapshot().end_offset;
-        if snapshot_end > voter.disk.end() {
-            voter.disk.reset(snapshot_end).expect(IN_MEMORY);
+        let snapshot = voter.snapshot();
+        if snapshot.end_offset > voter.disk.end() || snapshot.epoch > voter.log_end().0 {
+            voter.disk.reset(snapshot.end_offset).expect(IN_MEMORY);
         }
         voter
     }
@@ -91,12 +90,17 @@ impl KafkaVoter {
     }
 
     /// Makes the log a prefix of the leader's, and then appends at most `count` of the leader's batches.
-    fn fetch(&mut self, leader: &Self, count: usize) {
+    /// Returns the offset that it has acknowledged.
+    fn fetch(&mut self, leader: &Self, count: usize) -> Offset {
         let snapshot = leader.snapshot();
         let epoch = self.disk.epoch_at(snapshot.end_offset - 1).expect(IN_MEMORY);
         if self.snapshot() < snapshot && epoch != Some(snapshot.epoch) {
             let bytes = Files::read(&leader.disk, snapshot).expect(IN_MEMORY);
             self.disk.write(snapshot, &[bytes]).expect(IN_MEMORY);
+            if count == 0 && self.log_end().0 < snapshot.epoch {
+                // The voter is killed before it has reset its log.
+                return 0;
+            }
             self.disk.reset(snapshot.end_offset).expect(IN_MEMORY);
         }
         let theirs = leader.disk.log();
@@ -113,5 +117,6 @@ impl KafkaVoter {
         for batch in theirs.batches().iter().filter(|batch| batch.header.base_offset >= end).take(count) {
             self.append(batch, batch.header.partition_leader_epoch);
         }
+        self.disk.end()
     }
 }

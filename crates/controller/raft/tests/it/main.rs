@@ -4,6 +4,7 @@
 mod audit;
 mod corrupt_snapshots;
 mod flipped_bits;
+mod logs;
 mod members;
 mod network;
 mod on_disk;

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use ottla_codec::persisted::metadata::{BeginTransactionRecord, TopicRecord};
 use ottla_metadata::{MetadataEntry, records};
 use ottla_raft::{
-    Files, InitialVoters, KeyChange, KeyValueStore, MemoryDisk, MessageType, MetadataLog, VoterChange,
-    node_of, run_kafka,
+    Files, InitialVoters, KeyChange, KeyValueStore, MemoryDisk, MessageType, MetadataLog, RaftError,
+    SnapshotId, VoterChange, node_of, run_kafka,
 };
 use ottla_records::Batch;
-use ottla_types::{Millis, NodeId, Offset};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
+use crate::logs;
 use crate::size::sized;
 use crate::support;
-use crate::world::{World, next, voter};
+use crate::world::{World, directory, next, voter};
 
 fn world(seed: u64, count: NodeId, is_dynamic: bool) -> World {
     let mut world = World::empty(seed);
@@ -32,6 +34,28 @@ fn leave_to_kafka(world: &mut World, id: NodeId) {
     world.kill(id, true);
     let everything = vec![KeyChange::DeleteRange(Vec::new(), b"z".to_vec())];
     KeyValueStore::write(&world.members[&id].disk, everything, true).expect("memory");
+}
+
+/// Appends a batch with `count` topics, as a leader of Kafka would in `epoch`.
+fn append_topics(disk: &mut MemoryDisk, count: usize, epoch: LeaderEpoch) {
+    let topic = || MetadataEntry::at_level(TopicRecord::default().with_name("appended".into()), i16::MAX);
+    let entries: Vec<_> = std::iter::repeat_with(topic).take(count).collect();
+    let bytes = records::encode(&entries, Millis(0)).expect("valid records");
+    let batch = Batch::parse(&bytes, 0).expect("just built").stamp(disk.end(), epoch);
+    disk.append(&[batch]).and_then(|()| disk.sync()).expect("memory");
+}
+
+fn last_epoch(disk: &MemoryDisk) -> LeaderEpoch {
+    disk.epoch_at(disk.end() - 1).expect("memory").expect("a batch")
+}
+
+/// Lets a member write a snapshot, and returns it.
+fn take_snapshot(world: &mut World, id: NodeId) -> (SnapshotId, Bytes) {
+    world.with(id, |core, _| core.request_snapshot());
+    world.process(id);
+    let disk = &world.members[&id].disk;
+    let snapshot = disk.snapshots().expect("memory").pop().expect("just written");
+    (snapshot, Files::read(disk, snapshot).expect("memory"))
 }
 
 /// The batches that Kafka or a member has found to be committed, by offset.
@@ -139,7 +163,7 @@ fn takes_no_snapshot_within_a_transaction_that_kafka_left_open() {
     (1..=3).for_each(|id| leave_to_kafka(&mut world, id));
     let mut disk = world.members[&1].disk.clone();
     let begin = disk.end();
-    let epoch = disk.epoch_at(begin - 1).expect("memory").expect("a batch");
+    let epoch = last_epoch(&disk);
     let entries = [
         MetadataEntry::at_level(BeginTransactionRecord::default(), i16::MAX),
         MetadataEntry::at_level(TopicRecord::default().with_name("aborted".into()), i16::MAX),
@@ -187,6 +211,127 @@ fn records_the_epoch_before_it_asks_for_votes_or_grants_one() {
         let disk = &world.members[&node_of(sent.from).expect("a node")].disk;
         assert_eq!(disk.recorded_epoch().expect("memory"), i32::try_from(sent.term).ok());
     }
+}
+
+#[test]
+fn elects_nobody_with_a_voter_that_cannot_record_the_epoch() {
+    let mut world = world(8, 3, false);
+    world.wait_for_convergence();
+    let old = world.elected();
+    let disk = world.members[&(old % 3 + 1)].disk.clone();
+    disk.refuse_epochs(true);
+    world.kill(old, false);
+    logs::take();
+    for _ in 0..5000 {
+        world.tick();
+        assert_eq!(world.leader(), None);
+    }
+    assert!(logs::take().iter().any(|line| line.starts_with("Cannot write quorum-state")));
+    disk.refuse_epochs(false);
+    world.create("later");
+}
+
+/// Kafka was killed after it had fetched a snapshot, but before it removed its own longer log.
+#[test]
+fn discards_a_divergent_log_that_a_snapshot_supersedes() {
+    let mut world = world(9, 3, false);
+    world.wait_for_convergence();
+    let old = world.elected();
+    leave_to_kafka(&mut world, old);
+    world.create("second");
+    let leader = world.elected();
+    let (snapshot, bytes) = take_snapshot(&mut world, leader);
+    let mut disk = world.members[&old].disk.clone();
+    let epoch = last_epoch(&disk);
+    while disk.end() < snapshot.end_offset + 5 {
+        append_topics(&mut disk, 1, epoch);
+    }
+    Files::write(&mut disk, snapshot, &[bytes]).expect("memory");
+    (1..=3).for_each(|id| leave_to_kafka(&mut world, id));
+    (1..=3).for_each(|id| world.start(id));
+    assert_eq!((disk.start(), disk.end()), (snapshot.end_offset, snapshot.end_offset));
+    world.create("third");
+    world.wait_for_convergence();
+    assert!((1..=3).all(|id| world.topics(id) == 3));
+}
+
+#[test]
+fn refuses_a_snapshot_that_ends_within_a_batch_until_there_is_a_newer_one() {
+    for count in [1, 3] {
+        let mut world = world(10, count, false);
+        world.wait_for_convergence();
+        let (snapshot, bytes) = take_snapshot(&mut world, 1);
+        (1..=count).for_each(|id| leave_to_kafka(&mut world, id));
+        let mut disk = world.members[&1].disk.clone();
+        append_topics(&mut disk, 2, snapshot.epoch);
+        let end = disk.end();
+        let mut write_snapshot = |end_offset| {
+            let id = SnapshotId { end_offset, ..snapshot };
+            Files::write(&mut disk, id, std::slice::from_ref(&bytes)).expect("memory");
+        };
+        write_snapshot(end - 1);
+        // The error would be another one if the member tried to write.
+        world.members[&1].disk.fail_after(0);
+        let error = world.try_start(1).expect_err("refused");
+        assert!(matches!(error, RaftError::SnapshotWithinBatch { offset } if offset == end - 1), "{error}");
+        world.kill(1, false);
+        write_snapshot(end);
+        (1..=count).for_each(|id| world.start(id));
+        world.create("later");
+        world.wait_for_convergence();
+    }
+}
+
+/// Switches the members `running` to Ottla, which must elect nobody and advise a return to Kafka. Then
+/// follows that advice, with `kafka` as the voters that get a majority there.
+fn assert_kafka_must_finish(world: &mut World, running: &[NodeId], kafka: &[NodeId]) {
+    let all: Vec<_> = world.members.keys().copied().collect();
+    all.iter().for_each(|id| leave_to_kafka(world, *id));
+    world.net.clear();
+    running.iter().for_each(|id| world.start(*id));
+    logs::take();
+    world.skip(10_000);
+    assert_eq!(world.leader(), None);
+    let lines = logs::take();
+    let advice = lines.iter().filter(|line| line.contains("start Kafka on all of them again"));
+    assert_eq!(advice.count(), running.len(), "{lines:?}");
+
+    running.iter().for_each(|id| world.kill(*id, false));
+    let disks: Vec<_> = kafka.iter().map(|id| (*id, world.members[id].disk.clone())).collect();
+    let mut rng = 1;
+    let has_caught_up = (0..100).any(|_| {
+        let committed = run_kafka(&disks, 3, Millis(world.now), &mut || next(&mut rng));
+        let end = committed.last().map(|batch| batch.header.next_offset());
+        disks.iter().all(|(_, disk)| Some(disk.end()) == end)
+    });
+    assert!(has_caught_up);
+    running.iter().for_each(|id| world.start(*id));
+    world.create("later");
+    world.wait_for_convergence();
+    assert!(running.iter().all(|id| world.topics(*id) == 2));
+}
+
+#[test]
+fn advises_kafka_when_only_the_leader_has_its_own_removal() {
+    let mut world = world(11, 3, true);
+    world.wait_for_convergence();
+    let leader = world.elected();
+    world.change(leader, VoterChange::Remove { id: leader, directory_id: directory(leader) });
+    let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
+    assert_kafka_must_finish(&mut world, &[1, 2, 3], &others);
+}
+
+#[test]
+fn advises_kafka_when_a_lagging_voter_names_one_that_is_gone() {
+    let mut world = world(12, 4, true);
+    world.wait_for_convergence();
+    let leader = world.elected();
+    let (lagging, gone) = (leader % 4 + 1, (leader + 1) % 4 + 1);
+    world.kill(lagging, false);
+    let token = world.change(leader, VoterChange::Remove { id: gone, directory_id: directory(gone) });
+    world.until(3000, |world| world.changed.get(&token) == Some(&Ok(())));
+    let voters: Vec<_> = (1..=4).filter(|id| *id != gone).collect();
+    assert_kafka_must_finish(&mut world, &voters, &voters);
 }
 
 #[test]
