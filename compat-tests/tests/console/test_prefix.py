@@ -68,7 +68,7 @@ def test_works_in_a_browser_when_there_is_a_prefix(broker, tab):
     tab.submit(user=broker.user, password=broker.password)
     assert [cookie["path"] for cookie in tab.context.cookies()] == [f"{PREFIX}/"] * 2
     tab.fill(topic="live")
-    tab.until_shown("--topic live")
+    tab.until_shown("create live")
     tab.change()
     tab.open("/topics/records", topic="live")
     tab.page.get_by_role("button", name="Start live tail").click()

@@ -201,7 +201,8 @@ def test_shows_bytes_and_reason_when_the_answer_is_hostile(broker, server, ids, 
     name, server.answer, visitor = ids(1, 1), lambda _: answer, Visitor(broker)
     listed = visitor.get("/topics/records", topic=name)
     assert listed.status == 200 and listed.text.count("0x000000000102") == 2 and reason in listed.text
-    assert len(server.paths) == 1
+    # The list looks up the id once, and then asks whether the topic has a subject.
+    assert [path.split("/")[2] for path in server.paths] == ["schemas", "subjects"]
     for page in (listed, visitor.get("/schemas"), visitor.get("/schemas/show", subject="s")):
         assert page.source.count("<img") == 1 and PASSWORD not in page.text and AUTHORIZATION not in page.text
 
