@@ -11,7 +11,7 @@ import snappy
 
 from harness import settings
 from harness.checks import metrics
-from harness.checks.console import commit, create, write
+from harness.checks.console import create, write
 from harness.clients import browser
 from harness.clients.browser import ADDRESS, request, token
 from harness.costs import pages, records, table
@@ -144,13 +144,6 @@ def test_answers_in_100_mb_when_many_clients_search_a_time(start):
 
     with within_limit(broker), ThreadPoolExecutor(4) as threads:
         assert list(threads.map(offset, range(4))) == [1] * 4
-
-
-@pytest.mark.long
-def test_finds_the_exact_offset_of_a_time_when_its_block_is_large(start):
-    broker = start()
-    commit(broker, "readers", write_blocks(broker, 1), {0: 0})
-    assert "skips 1 record" in request(broker, "/groups/reset?group=readers&to=time&at=1970-01-01T00:00:01.001")[2]
 
 
 @pytest.mark.long

@@ -103,10 +103,11 @@ def test_three_nodes_switch_and_go_back(new_cluster, tmp_path, version, quorum):
 @pytest.mark.heavy
 @pytest.mark.parametrize("version, quorum", [(NEWEST, "static"), explore(kafka3.NEWEST, "dynamic")])
 def test_clients_go_on_while_separate_controllers_switch(new_cluster, tmp_path, version, quorum):
-    """The controllers are killed, and one changes before the others, as under an operator."""
+    """The controllers are killed, and the active one changes first, so the brokers must find its successor."""
     with loaded(new_cluster, tmp_path, "3+2", version, quorum) as (cluster, contents, load):
-        first, *others = cluster.controllers
         for kind in ("ottla", "kafka"):
+            first = cluster.nodes[until("an active controller", lambda: view.active_controller(cluster))]
+            others = [node for node in cluster.controllers if node is not first]
             first.kill()
             first.become(kind, version).begin()
             if kind == "ottla":

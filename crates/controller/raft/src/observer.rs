@@ -374,7 +374,9 @@ impl Observer {
                 self.identity.cluster_id
             ));
         }
-        Action::Wait(Some(format!("The controller refused to send its log: {error}")))
+        // A controller that knows no leader responds with this code.
+        let expected = error == ErrorCode::BROKER_NOT_AVAILABLE;
+        Action::Wait((!expected).then(|| format!("The controller refused to send its log: {error}")))
     }
 
     /// Handles a response that violates the protocol, and switches to another controller.

@@ -4,6 +4,10 @@
 //! this partition, by its topic id. Only the leader returns records; other controllers return the leader's id
 //! and address.
 //!
+//! A controller that knows neither a leader nor a later epoch than the observer fails the whole request with
+//! `BROKER_NOT_AVAILABLE`. After any other response, a Kafka broker would keep asking its last leader.
+//! Kafka does not need this, because its former leader begins a new epoch.
+//!
 //! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the
 //! observer has no records, or its log ends before the leader's log start, the response names the latest
 //! snapshot. Only committed records are served. An observer may still keep uncommitted ones that the leader
@@ -178,7 +182,14 @@ impl MetadataFetchContext {
     ) -> (FetchReply, bool) {
         // Release this borrow of the status before building the response, which borrows it again. A writer
         // that arrived between two nested borrows would cause a deadlock.
-        let leader_check = check_leader(&status.borrow_and_update(), fetch.leader_epoch);
+        let (has_no_news, leader_check) = {
+            let status = status.borrow_and_update();
+            let has_no_news = status.leader.is_none() && status.epoch <= fetch.leader_epoch;
+            (has_no_news, check_leader(&status, fetch.leader_epoch))
+        };
+        if has_no_news {
+            return (FetchReply::refused(ErrorCode::BROKER_NOT_AVAILABLE), true);
+        }
         if let Err(code) = leader_check {
             return (self.refused(fetch, code), true);
         }

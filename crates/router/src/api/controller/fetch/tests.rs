@@ -188,6 +188,16 @@ async fn ends_the_wait_when_leadership_or_time_is_over() {
 }
 
 #[tokio::test]
+async fn fails_the_whole_request_when_it_knows_no_leader_and_no_later_epoch() {
+    let (node, quorum, _) = node(true, FakeLog::new(0, &[1]));
+    quorum.status.send_modify(|status| (status.is_active, status.leader) = (false, None));
+    assert_eq!(ask(&node, 18, request(1, 1, 1)).await.error, ErrorCode::BROKER_NOT_AVAILABLE);
+    quorum.status.send_modify(|status| status.epoch = 2);
+    let reply = ask(&node, 18, request(1, 1, 1)).await;
+    assert_eq!(reply.topics[0].partitions[0].error, ErrorCode::FENCED_LEADER_EPOCH);
+}
+
+#[tokio::test]
 async fn responds_at_once_when_high_watermark_has_moved() {
     let (node, ..) = node(true, FakeLog::new(0, &[1]));
     let mut patient = request(1, 1, 1).with_max_wait_ms(60_000);
