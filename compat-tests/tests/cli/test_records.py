@@ -143,14 +143,14 @@ def test_creates_no_topic_when_the_name_is_mistyped(ottla, broker, topic, unique
 
 
 def test_selects_records_when_options_give_offsets_times_or_filters(ottla, broker, topic, consume):
-    name, other = topic(2), topic()
+    name, other, now = topic(2), topic(), int(time.time() * 1000)
     records = [
-        {"key": f"k{n}", "value": json.dumps({"n": n}), "partition": n % 2, "timestamp": NOW - (10 - n) * 3_600_000}
+        {"key": f"k{n}", "value": json.dumps({"n": n}), "partition": n % 2, "timestamp": now - (10 - n) * 3_600_000}
         for n in range(10)
     ]
     rdkafka.produce(broker.bootstrap, name, records)
     assert consume(other) == consume(other, "--last", 3) == []
-    rdkafka.produce(broker.bootstrap, other, [{"value": "v", "headers": [("a", "1"), ("b", None)], "timestamp": NOW}])
+    rdkafka.produce(broker.bootstrap, other, [{"value": "v", "headers": [("a", "1"), ("b", None)], "timestamp": now}])
 
     def numbers(*args) -> list[int]:
         return [json.loads(line)["n"] for line in consume(name, *args)]
@@ -166,7 +166,7 @@ def test_selects_records_when_options_give_offsets_times_or_filters(ottla, broke
     assert numbers("--key", "k4") == numbers("--search", '"n":4') == [4]
     assert consume(name, other, "--last", 2, "-f", r"%t %p %o %T [%k] %K %s %S %h %%\x21\n") == [
         f'{name} 1 4 {records[9]["timestamp"]} [k9] 2 {{"n": 9}} 8  %!',
-        f"{other} 0 0 {NOW} [] -1 v 1 a=1,b %!",
+        f"{other} 0 0 {now} [] -1 v 1 a=1,b %!",
     ]
     assert "Choose one from 0 to 1" in ottla.error("topic", "consume", name, "-p", 2)
     assert "Write the filter like this" in ottla.error("topic", "consume", name, "--where", "n", code=2)

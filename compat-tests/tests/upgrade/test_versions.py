@@ -45,7 +45,7 @@ def test_version_shows_in_log_metric_console_and_status(new_cluster):
     assert f"Ottla {text}<" in diagnosis.page(node, "/")
     assert f"Versions:   {text} on 1, 2\n" in balancing.run(cluster, "status").text
     shown = balancing.run(cluster, "status", "--json").json["versions"]
-    assert shown == [{"id": number, "version": version, "commit": commit} for number in (1, 2)]
+    assert shown == [{"id": number, "ottla_version": version, "commit": commit} for number in (1, 2)]
 
 
 @pytest.mark.long

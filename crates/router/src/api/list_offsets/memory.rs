@@ -29,6 +29,9 @@ use tokio::{
 
 /// Maximum memory of all searches in bytes, however large the memory budget is. Further searches wait.
 const MAX_BYTES: usize = 24 << 20;
+/// Maximum memory in bytes of a search from the console, which is enough for any batch that the console can
+/// display. For a batch that needs more, the result is the batch's first offset.
+pub(super) const CONSOLE_MAX_BYTES: usize = 18 << 20;
 /// Interval at which a waiting search checks whether searches on hung disks are holding memory.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

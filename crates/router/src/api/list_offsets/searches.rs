@@ -18,7 +18,7 @@ use ottla_types::LeaderEpoch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    memory::{SearchMemory, SearchReservation},
+    memory::{CONSOLE_MAX_BYTES, SearchMemory, SearchReservation},
     partition_response,
 };
 use crate::prelude::*;
@@ -138,7 +138,10 @@ impl Searches {
     /// Puts the result of a search into the response, unless the search must wait.
     fn attempt(&mut self, search: &Search, mut reservation: SearchReservation<'_>) -> Option<Wait> {
         let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
-        let mut try_reserve = |bytes| reservation.try_grow_to(bytes);
+        // Searches from Ottla's web console have a lower memory limit. Its connections are the only ones on
+        // which `user` is set.
+        let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
+        let mut try_reserve = |bytes| bytes <= limit && reservation.try_grow_to(bytes);
         let result = replica.list_offset_within(query, isolation, leader_epoch, &mut try_reserve);
         if let Some(bytes) = reservation.needed_bytes {
             return Some(Wait::Memory(bytes));

@@ -215,7 +215,8 @@ impl Status {
         );
         let versions = self.builds().into_iter().map(|(id, build)| {
             let version = build.map(|build| &build.version);
-            json!({ "id": id, "version": version, "commit": build.and_then(|build| build.commit.as_ref()) })
+            let commit = build.and_then(|build| build.commit.as_ref());
+            json!({ "id": id, "ottla_version": version, "commit": commit })
         });
         json!({
             "cluster_id": self.balancer_snapshot.id, "healthy": self.diagnosis.is_healthy(),
