@@ -1,5 +1,6 @@
 """Reads statistics about processes and the machine from Linux."""
 
+import ctypes
 import os
 import platform
 import re
@@ -13,6 +14,8 @@ from pathlib import Path
 
 #: The parent of all data directories.
 DIRECTORY = os.environ.get("BENCH_DIR") or tempfile.gettempdir()
+_PIDFD_OPEN = 434
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def cpu(pid: int) -> float:
@@ -29,8 +32,11 @@ def read_from_disks(pid: int) -> int:
 
 def kill(pid: int, number: int = signal.SIGKILL) -> None:
     """Sends a signal to any process, and returns as soon as the process has ended."""
-    process = os.pidfd_open(pid)
-    signal.pidfd_send_signal(process, number)
+    # conda-forge builds Python without `os.pidfd_open`.
+    process = _libc.syscall(_PIDFD_OPEN, pid, 0)
+    if process < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    os.kill(pid, number)
     select.select([process], [], [])
     os.close(process)
 

@@ -108,7 +108,7 @@ def execute(outcome: Outcome, alone: set[str], binary: Path | None, logs: Path, 
     try:
         asyncio.run(Pool(binary, logs, workers, store).run(shared))
         asyncio.run(Pool(binary, logs, 1, store).run(timed))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         print("interrupted: the remaining tests count as not run")
 
 

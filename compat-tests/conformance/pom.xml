@@ -167,7 +167,7 @@
     <dependency>
       <groupId>org.mockito</groupId>
       <artifactId>mockito-junit-jupiter</artifactId>
-      <version>5.20.0</version>
+      <version>5.25.0</version>
       <exclusions>
         <exclusion>
           <groupId>org.junit.jupiter</groupId>
@@ -183,24 +183,29 @@
     <dependency>
       <groupId>org.bouncycastle</groupId>
       <artifactId>bcpkix-jdk18on</artifactId>
-      <version>1.82</version>
+      <version>1.87</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.logging.log4j</groupId>
+      <artifactId>log4j-api</artifactId>
+      <version>2.26.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-core</artifactId>
-      <version>2.24.3</version>
+      <version>2.26.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>
-      <version>2.24.3</version>
+      <version>2.26.1</version>
     </dependency>
 
     <!-- An identity provider and a Kerberos server. -->
     <dependency>
       <groupId>no.nav.security</groupId>
       <artifactId>mock-oauth2-server</artifactId>
-      <version>2.2.1</version>
+      <version>6.0.2</version>
       <exclusions>
         <exclusion>
           <groupId>ch.qos.logback</groupId>
@@ -211,6 +216,12 @@
           <artifactId>*</artifactId>
         </exclusion>
       </exclusions>
+    </dependency>
+    <!-- The identity provider needs newer annotations than Kafka has. -->
+    <dependency>
+      <groupId>com.fasterxml.jackson.core</groupId>
+      <artifactId>jackson-annotations</artifactId>
+      <version>2.22</version>
     </dependency>
     <dependency>
       <groupId>org.apache.directory.api</groupId>
@@ -288,11 +299,16 @@
       </exclusions>
     </dependency>
 
-    <!-- The agent changes classes with ASM. -->
+    <!-- The agent changes classes with ASM, and creates objects without their constructors with Objenesis. -->
+    <dependency>
+      <groupId>org.objenesis</groupId>
+      <artifactId>objenesis</artifactId>
+      <version>3.7</version>
+    </dependency>
     <dependency>
       <groupId>org.ow2.asm</groupId>
       <artifactId>asm-commons</artifactId>
-      <version>9.8</version>
+      <version>9.11.1</version>
     </dependency>
   </dependencies>
 
@@ -301,7 +317,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <configuration>
           <outputDirectory>${jars}</outputDirectory>
           <includeScope>runtime</includeScope>

@@ -113,6 +113,9 @@ class Pool:
             *suite.JVM_OPTIONS,
             *["-Xms192m", "-Xmx2g", "-Xss4m", "-XX:ReservedCodeCacheSize=160m", "-XX:-UsePerfData"],
             *["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"],
+            # Mockito attaches its own agent, and Kafka's libraries use native code and sun.misc.Unsafe.
+            "-XX:+EnableDynamicAgentLoading",
+            *["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"],
             "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
             "--add-opens=java.base/java.util=ALL-UNNAMED",
             f"-javaagent:{self.agent}",

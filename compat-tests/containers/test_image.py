@@ -46,7 +46,7 @@ def acknowledged(made) -> bool:
         client = Connection(made)
         client.ask(*requests.metadata(4, "first", may_create=True))
         return produce_v8(client, "first", build_batch([b"record"])) == (0, 0)
-    except (AssertionError, ConnectionError):
+    except AssertionError, ConnectionError:
         return False
 
 

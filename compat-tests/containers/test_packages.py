@@ -214,7 +214,7 @@ def test_wheel_installs_for_old_systems_and_serves_without_libraries(tmp_path):
     wheel = ready_or_built("wheel", "*.whl")
     for platform in ("manylinux2014", "musllinux_1_1"):
         root = tmp_path / platform
-        system = [f"--platform={platform}_{os.uname().machine}", "--python-version=3.9", "--only-binary=:all:"]
+        system = [f"--platform={platform}_{os.uname().machine}", "--python-version=3.14", "--only-binary=:all:"]
         subprocess.run([sys.executable, "-m", "pip", "install", "--no-index", "-t", root, *system, wheel], check=True)
     for name in ("dev", "proc", "tmp"):
         (root / name).mkdir()

@@ -142,7 +142,7 @@ class Command:
         with self._out.open("w") as out, self._err.open("w") as err:
             self.process = subprocess.Popen([*line, *arguments], stdin=stdin, stdout=out, stderr=stderr or err)
 
-    def __enter__(self) -> "Command":
+    def __enter__(self) -> Command:
         return self
 
     def __exit__(self, *_) -> None:

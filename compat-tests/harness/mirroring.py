@@ -77,7 +77,7 @@ class Mirror:
         file = write_properties(self.destination.directory / f"mirror-{self.name}.properties", values)
         return self.run(action, "--mirror-config", file, code=code)
 
-    def create(self, config: dict[str, str] | None = None, code: int = 0) -> "Mirror":
+    def create(self, config: dict[str, str] | None = None, code: int = 0) -> Mirror:
         self.configure("--create", config, code)
         return self
 

@@ -292,7 +292,7 @@ class History:
         offsets = self.open.pop(producer)
         self.aborted.update([] if commit else offsets)
 
-    def mix(self) -> "History":
+    def mix(self) -> History:
         """Writes overlapping transactions that span segments, and waits until only the active segment is local. The
         last transaction begins in the store, and is aborted in the local log."""
         first, second, third = (1000 + len(self.sequences) + n for n in range(3))

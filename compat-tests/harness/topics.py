@@ -55,7 +55,7 @@ def elect_preferred(cluster: Cluster) -> None:
             with Connection(node, 25) as connection:
                 connection.ask("ElectLeaders", 1, body)
                 return
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             continue  # not required: the rounds also work with the present leaders
 
 

@@ -1,14 +1,12 @@
 """Waits for conditions, with a timeout that only a broken broker reaches."""
 
 import time
-from typing import Callable, TypeVar
+from collections.abc import Callable
 
 from harness import settings
 
-T = TypeVar("T")
 
-
-def until(what: str, probe: Callable[[], T], patience: float = settings.PATIENCE) -> T:
+def until[T](what: str, probe: Callable[[], T], patience: float = settings.PATIENCE) -> T:
     """Calls `probe` until it returns a true value, and returns that value. `what` describes the condition in the error
     message."""
     deadline = time.monotonic() + patience

@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Apache Avro's Java library, from Maven Central. It is the oracle for the schema registry's Avro schemas. -->
+<!-- Apache Avro's Java library, from Maven Central. It is the oracle for the schema registry's Avro schemas, so its version
+     is the one whose rules the registry follows. 1.12.2 refuses `{"type": "Name"}` as a reference, which existing schemas may have. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla.compat</groupId>
@@ -20,7 +21,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <configuration>
           <outputDirectory>${jars}</outputDirectory>
           <includeScope>runtime</includeScope>

@@ -12,7 +12,7 @@
     <kafka.version>4.4.0</kafka.version>
     <scala.version>2.13</scala.version>
     <jars>${project.basedir}/jars</jars>
-    <log4j.version>2.24.3</log4j.version>
+    <log4j.version>2.26.1</log4j.version>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -47,7 +47,7 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 
@@ -64,7 +64,7 @@
         <scala.version>2.12</scala.version>
       </properties>
       <dependencies>
-        <!-- The ZooKeeper of this Kafka cannot resolve addresses on Java 17. -->
+        <!-- The ZooKeeper of this Kafka cannot resolve addresses on current versions of Java. -->
         <dependency>
           <groupId>org.apache.zookeeper</groupId>
           <artifactId>zookeeper</artifactId>
@@ -114,7 +114,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <configuration>
           <outputDirectory>${jars}</outputDirectory>
           <includeScope>runtime</includeScope>

@@ -179,7 +179,7 @@ def test_rolls_when_controllers_are_separate(release, clients, tmp_path):
         with context.wrap_socket(connection, server_hostname=f"ottla.{release.name}.svc") as client:
             try:
                 return is_served(client)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return False
 
     assert not is_accepted()

@@ -16,3 +16,9 @@ runs:
         . scripts/build-env
         build_needs 1
         echo "$HOME/.cargo/bin" >> "$GITHUB_PATH"
+    - name: Install Python
+      shell: bash
+      run: |
+        compat-tests/toolchains python
+        . compat-tests/kafka/env
+        echo "$OTTLA_COMPAT_CACHE/toolchains/bin" >> "$GITHUB_PATH"

@@ -78,7 +78,7 @@ def _measure_share(run: Run, kinds: list[str]) -> dict[str, Outages]:
             for kind, found in _on_one_cluster(run, left):
                 measured[kind] = found
                 say(f"  {kind}: " + ", ".join(f"{client} {seconds:.1f} s" for client, seconds in found.items()))
-        except (AssertionError, OSError, subprocess.SubprocessError):
+        except AssertionError, OSError, subprocess.SubprocessError:
             say(f"A cluster of {run.target.name} has failed after {list(measured)}:\n{traceback.format_exc()}")
             if left[0] not in measured:
                 break

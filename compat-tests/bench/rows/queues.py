@@ -83,7 +83,7 @@ def failing_jobs(run: Run) -> None:
 
 
 @contextmanager
-def _consumers(run: Run, node: Single) -> Iterator["_Consumers"]:
+def _consumers(run: Run, node: Single) -> Iterator[_Consumers]:
     streams = {"stdout": subprocess.PIPE, "text": True}
     with launch(settings.KAFKA_BROKER_VERSION, "ShareLoad", node.broker.bootstrap, options=_JVM, **streams) as java:
         try:

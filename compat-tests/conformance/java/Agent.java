@@ -83,7 +83,7 @@ public final class Agent implements ClassFileTransformer {
         }
         var writer = new ClassWriter(ClassWriter.COMPUTE_MAXS);
         try {
-            new ClassReader(bytes).accept(new ClassRemapper(new ClassChanges(writer, name), new SimpleRemapper(MOVED)), 0);
+            new ClassReader(bytes).accept(new ClassRemapper(new ClassChanges(writer, name), new SimpleRemapper(Opcodes.ASM9, MOVED)), 0);
             return writer.toByteArray();
         } catch (RuntimeException failure) {
             // The JVM would ignore the exception, and run Kafka's own class.

@@ -36,7 +36,7 @@ final class Bytecode {
     static byte[] subclass(Class<?> parent) {
         String name = "conformance/StandInFor" + parent.getSimpleName();
         var writer = new ClassWriter(ClassWriter.COMPUTE_MAXS);
-        writer.visit(Opcodes.V17, Opcodes.ACC_PUBLIC, name, null, Type.getInternalName(parent), null);
+        writer.visit(Opcodes.V25, Opcodes.ACC_PUBLIC, name, null, Type.getInternalName(parent), null);
         addViewField(writer);
         Set<Object> written = new HashSet<>();
         for (Method method : parent.getMethods()) {

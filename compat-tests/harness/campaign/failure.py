@@ -45,7 +45,7 @@ class Loss(enum.Enum):
 class Extension:
     """The state that a family keeps across rounds. The runner creates it when the nodes run, and calls its hooks."""
 
-    def __init__(self, site: "Site"):
+    def __init__(self, site: Site):
         self.site = site
 
     def before_round(self) -> None:
@@ -54,7 +54,7 @@ class Extension:
     def after_round(self) -> None:
         """Runs when the nodes are back, before the observations of a round."""
 
-    def last_round(self) -> "Failure | None":
+    def last_round(self) -> Failure | None:
         """Returns a failure that must end the campaign."""
         return None
 
@@ -88,7 +88,7 @@ class Needs:
     properties: dict[str, str | None] = field(default_factory=dict)
     extensions: tuple[type[Extension], ...] = ()
 
-    def __or__(self, other: "Needs") -> "Needs":
+    def __or__(self, other: Needs) -> Needs:
         """Returns the needs of both. If they set the same property, `other` wins."""
         flags = {name: mine or getattr(other, name) for name, mine in vars(self).items() if isinstance(mine, bool)}
         extensions = tuple(dict.fromkeys(self.extensions + other.extensions))
@@ -104,7 +104,7 @@ class Scene:
     victim: Node
     other: Node
     #: None in the benchmarks, which inject network failures into a plain cluster.
-    site: "Site | None" = None
+    site: Site | None = None
     #: The id of the active controller when the victim was chosen.
     active: int | None = None
     #: True if failures of other families are in effect.
@@ -150,20 +150,20 @@ class Failure:
     #: False if the failure's steps need a cluster without other failures, as the commands of an operator do.
     overlaps: bool = True
     #: Functions that each return a reason if the failure is impossible in a plan.
-    obstacles: tuple[Callable[["Plan"], str | None], ...] = ()
+    obstacles: tuple[Callable[[Plan], str | None], ...] = ()
 
 
-def unless_several_nodes(plan: "Plan") -> str | None:
+def unless_several_nodes(plan: Plan) -> str | None:
     return "needs at least three nodes" if plan.nodes in ("1", "2") else None
 
 
-def unless_combined(plan: "Plan") -> str | None:
+def unless_combined(plan: Plan) -> str | None:
     return "needs nodes with both roles, such as --nodes 3" if "+" in plan.nodes else None
 
 
-def unless_static(plan: "Plan") -> str | None:
+def unless_static(plan: Plan) -> str | None:
     return "needs a static quorum, which a bucket with several nodes rules out" if plan.is_dynamic else None
 
 
-def unless_ottla(plan: "Plan") -> str | None:
+def unless_ottla(plan: Plan) -> str | None:
     return None if plan.target == "ottla" else "needs --target ottla"

@@ -50,7 +50,7 @@ class Campaign:
         #: The time in seconds after which a wait for the recovery ends with an anomaly.
         self.patience = settings.PATIENCE
 
-    def __enter__(self) -> "Campaign":
+    def __enter__(self) -> Campaign:
         with ExitStack() as parts:
             self.site = Site(self.plan, self.outcome.directory, parts, self.say)
             self.outcome.figures = self.site.figures

@@ -51,7 +51,7 @@ class AtLeastOnce:
         self._reports, self._stop = Deliveries(), threading.Event()
         self._feeder = threading.Thread(target=self._feed, args=(random.Random(seed),), daemon=True)
 
-    def __enter__(self) -> "AtLeastOnce":
+    def __enter__(self) -> AtLeastOnce:
         make_topic(self.cluster, TOPIC, PARTITIONS)
         make_topic(self.cluster, DEAD_LETTERS, PARTITIONS, config=DEAD_LETTER_TOPIC)
         config = dead_letters_to(DEAD_LETTERS) | {"share.record.lock.duration.ms": "3000"}

@@ -152,7 +152,7 @@ class Watch:
         #: The smallest ISR that any partition had.
         self.fewest_in_sync = min(len(brokers) for brokers in self._before.values())
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> Watch:
         self._thread.start()
         return self
 
@@ -169,7 +169,7 @@ class Watch:
             for node in view.askable(self._cluster):
                 try:
                     seen = layout_by(node)
-                except (OSError, AssertionError):
+                except OSError, AssertionError:
                     continue  # the broker starts or stops
                 self._note(seen)
 

@@ -48,7 +48,7 @@ class ExactlyOnce:
         self.names = [f"copier-{number}" for number in range(COPIERS)]
         self.copiers: list[subprocess.Popen] = []
 
-    def __enter__(self) -> "ExactlyOnce":
+    def __enter__(self) -> ExactlyOnce:
         for topic in (INPUT, OUTPUT):
             make_topic(self.cluster, topic, PARTITIONS)
         self.places = [TopicPartition(INPUT, p) for p in range(PARTITIONS)]

@@ -188,7 +188,7 @@ class History:
         for one in self.acked:
             one.promised = one.id in kept
 
-    def include(self, other: "History", topic: str) -> None:
+    def include(self, other: History, topic: str) -> None:
         """Adds the history of a single topic, as librdkafka's clients record it."""
         self.acked += [replace(one, partition=(topic, one.partition)) for one in other.acked]
         self.failed += [(producer, (topic, index), *rest) for producer, index, *rest in other.failed]

@@ -52,7 +52,7 @@ class Prometheus:
         self._targets = [broker.properties["ottla.http.address"] for broker in brokers]
         self._were_silent: set[str] = set()
 
-    def __enter__(self) -> "Prometheus":
+    def __enter__(self) -> Prometheus:
         program = installed("prometheus", lambda place: ["sh", "-c", _UNPACK, place]) / "usr/bin/prometheus"
         self._write_files()
         options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]

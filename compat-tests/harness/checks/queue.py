@@ -33,7 +33,7 @@ class Queue:
         self.workers: list[Worker] = []
         configure_group([broker], group, config)
 
-    def __enter__(self) -> "Queue":
+    def __enter__(self) -> Queue:
         return self
 
     def __exit__(self, *_) -> None:

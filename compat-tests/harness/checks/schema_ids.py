@@ -27,7 +27,7 @@ class Registrations:
         self.unknown: list[tuple[int, str]] = []
         self._ends = threading.Event()
 
-    def __enter__(self) -> "Registrations":
+    def __enter__(self) -> Registrations:
         self._pool = ThreadPoolExecutor(2 * len(self.apis))
         self._clients = [self._pool.submit(self._run, n // 2, api) for n, api in enumerate(2 * self.apis)]
         return self
@@ -42,7 +42,7 @@ class Registrations:
         for number in itertools.takewhile(lambda _: not self._ends.is_set(), itertools.count()):
             try:
                 self._register(api, f"S{series}_{number}")
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 time.sleep(0.1)
 
     def _register(self, api: Api, name: str) -> None:

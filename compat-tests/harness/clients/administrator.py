@@ -23,7 +23,7 @@ class Administrator:
         arguments = [",".join(topics), f"bootstrap.servers={bootstrap}", f"administrator={client}"]
         self._process = start_program(client, "Administrator", __name__, arguments)
 
-    def __enter__(self) -> "Administrator":
+    def __enter__(self) -> Administrator:
         return self
 
     def __exit__(self, *_) -> None:

@@ -25,7 +25,7 @@ class Outcome:
     out: str
     err: str
 
-    def ok(self) -> "Outcome":
+    def ok(self) -> Outcome:
         """Returns itself if the status is 0, and fails otherwise."""
         assert self.status == 0, f"exit status {self.status}\nstdout:\n{self.out}\nstderr:\n{self.err}"
         return self
@@ -129,7 +129,7 @@ class Jvm:
             self.process.kill()
             self.process.wait()
 
-    def __enter__(self) -> "Jvm":
+    def __enter__(self) -> Jvm:
         return self
 
     def __exit__(self, *_) -> None:

@@ -51,7 +51,7 @@ class Applications:
         self._newest: dict[tuple[str, int], int] = {}
         self._programs: list[tuple[subprocess.Popen, threading.Thread]] = []
 
-    def __enter__(self) -> "Applications":
+    def __enter__(self) -> Applications:
         self.start()
         return self
 

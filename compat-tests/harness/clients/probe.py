@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from typing import Callable
+from collections.abc import Callable
 
 from harness import settings
 from harness.nodes import view
@@ -134,7 +134,7 @@ def _writing(topic: str, partition: int, others: list[Place], brokers: dict[int,
                     )[0]
                     == 0
                 )
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             return False
 
     return once
@@ -150,7 +150,7 @@ def _changing(topic: str, broker: Place, values, wait: float) -> Callable[[], bo
         try:
             # Every value is new, because a change without an effect may not be written to the log.
             view.configure(broker, view.TOPIC_CONFIGS, topic, {"retention.ms": str(next(values))}, LIMIT)
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             return False
         return True
 

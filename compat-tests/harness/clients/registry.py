@@ -28,7 +28,7 @@ def enable(*nodes) -> None:
         node.configure()
 
 
-def switch_on(broker) -> "Api":
+def switch_on(broker) -> Api:
     """Restarts a single broker with a registry."""
     return Api(_restart(broker, address()))
 

@@ -28,7 +28,7 @@ class Steady:
             text=True,
         )
 
-    def __enter__(self) -> "Steady":
+    def __enter__(self) -> Steady:
         return self
 
     def __exit__(self, *_) -> None:

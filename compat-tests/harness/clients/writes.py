@@ -28,7 +28,7 @@ def accepts(node: Node, topic: str, partition: int, acks: int = -1) -> bool:
     try:
         with Connection(node, LIMIT) as connection:
             answer = connection.ask(*request)
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         return False
     return requests.only_partition(answer, topic, partition)["ErrorCode"] == 0
 

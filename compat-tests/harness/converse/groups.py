@@ -20,7 +20,7 @@ class Member:
     #: The path of each field with owned partitions or tasks in a response.
     OWNED: dict[str, str]
 
-    def __init__(self, plan: "Plan", group: str, name: str, fields: dict):
+    def __init__(self, plan: Plan, group: str, name: str, fields: dict):
         """`fields` are those of a join."""
         self.plan, self.group, self.name = plan, group, name
         self.instance = plan.world.one(None, None, f"{name}-instance")
@@ -76,7 +76,7 @@ class Streams(Member):
     OWNED = {name: name for name in ("ActiveTasks", "StandbyTasks", "WarmupTasks")}
 
 
-def _topic(plan: "Plan") -> str:
+def _topic(plan: Plan) -> str:
     name = f"~s{len(plan.steps)}"
     plan.create({name: plan.world.one(2, 4)})
     return name
@@ -102,7 +102,7 @@ def _share(first: Member, second: Member, topic: str) -> None:
     first.look(topic)
 
 
-def consumers(plan: "Plan") -> None:
+def consumers(plan: Plan) -> None:
     """Two members of a consumer group share a topic."""
     topic = _topic(plan)
     fields = {"SubscribedTopicNames": [topic], "ServerAssignor": plan.world.one(None, "uniform", "range")}
@@ -111,7 +111,7 @@ def consumers(plan: "Plan") -> None:
     _share(first, second, topic)
 
 
-def streams(plan: "Plan") -> None:
+def streams(plan: Plan) -> None:
     """Two members of a Streams group share the tasks of a topic. Tasks with a store wait for their changelog."""
     topic = _topic(plan)
     stores = plan.world.one([], [{"Name": f"{topic}-changelog"}])

@@ -2,7 +2,7 @@
 sequence of requests that belong together."""
 
 import random
-from typing import Callable
+from collections.abc import Callable
 
 from harness.converse.groups import consumers, streams
 from harness.converse.guess import OTHER_CONFIGS, OTHER_VALUES, World, body
@@ -256,7 +256,7 @@ class Member:
             | given,
         )
 
-    def sync(self, *members: "Member", **sent) -> None:
+    def sync(self, *members: Member, **sent) -> None:
         """Adds a SyncGroup. The leader's has the assignment of each member."""
         given = [{"MemberId": f"${one.joined}.MemberId", "Assignment": f"{i} of ~"} for i, one in enumerate(members)]
         name = f"${self.joined}.ProtocolName"

@@ -41,7 +41,7 @@ class Step:
         return " ".join(words + ([json.dumps(extra)] if extra else []))
 
     @classmethod
-    def parse(cls, line: str) -> "Step":
+    def parse(cls, line: str) -> Step:
         """Parses a line of `text`."""
         number, api, version, rest = line.split(" ", 3)
         body, end = json.JSONDecoder().raw_decode(rest)

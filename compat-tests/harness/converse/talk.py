@@ -4,7 +4,7 @@ import re
 import struct
 import time
 from collections import deque
-from typing import Callable
+from collections.abc import Callable
 
 from harness import settings
 from harness.converse import batches
@@ -120,7 +120,7 @@ class Talk:
         for word in path:
             try:
                 found = found[int(word)] if isinstance(found, list) else found.get(word)
-            except (IndexError, AttributeError):
+            except IndexError, AttributeError:
                 return None
         return found
 

@@ -31,7 +31,7 @@ class Target:
         self.control = Talk(self.broker, "", lambda _: None)
         self.marks, self.names = itertools.count(1), itertools.count(1)
 
-    def start(self) -> "Target":
+    def start(self) -> Target:
         """Starts the broker and waits until its coordinators are ready."""
         self.broker.start()
         self.ask("FindCoordinator", 0, {"Key": "g"}, "ErrorCode=0")

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 class Producer:
     """A transactional producer. Its requests mostly refer to its newest id and epoch, and sometimes to older ones."""
 
-    def __init__(self, plan: "Plan", timeout_ms: int = 60_000):
+    def __init__(self, plan: Plan, timeout_ms: int = 60_000):
         self.plan, self.world, self.name, self.timeout_ms = plan, plan.world, f"~x{len(plan.steps)}", timeout_ms
         plan.world.transactional_ids.append(self.name)
         self.group = ""
@@ -132,14 +132,14 @@ class Producer:
         self.plan.ask(api, **given)
 
 
-def transactional(plan: "Plan") -> None:
+def transactional(plan: Plan) -> None:
     """A transactional producer with a few transactions. Some requests are repeated or come from an old epoch."""
     one = Producer(plan)
     for _ in range(plan.dice.randint(4, 12)):
         plan.dice.choices([one.produce, one.commit_offsets, one.look, one.end, one.begin], [5, 2, 3, 3, 1])[0]()
 
 
-def timeout(plan: "Plan") -> None:
+def timeout(plan: Plan) -> None:
     """A transaction that ends because its timeout is over."""
     one = Producer(plan, timeout_ms=100)
     one.add(0)

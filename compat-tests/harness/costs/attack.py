@@ -29,7 +29,7 @@ class Attack:
         self._ended = threading.Event()
         self._threads = ThreadPoolExecutor(len(attackers))
 
-    def __enter__(self) -> "Attack":
+    def __enter__(self) -> Attack:
         self._loops = [self._threads.submit(self._loop, *each) for each in enumerate(self._attackers)]
         return self
 

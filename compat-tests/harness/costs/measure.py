@@ -101,7 +101,7 @@ class Meter:
             cost.memory = after["VmHWM"] - before["VmRSS"] + max(before["RssAnon"] - self._at_start, 0)
         except TimeoutError:
             cost.failure = "no response"
-        except (OSError, KeyError):
+        except OSError, KeyError:
             cost.failure = "the broker ended"
         # Without CPU time, a wait of the probe comes from other processes on the machine.
         cost.worker_ms = min(self._probe.longest * 1000, cost.cpu_ms)

@@ -125,7 +125,7 @@ class _Builder:
                     if text.endswith(("distinct", "existing")):
                         yield f"{_name(path)} {text}{_REAL}", body
 
-    def _with(self, values: dict) -> "_Builder":
+    def _with(self, values: dict) -> _Builder:
         return _Builder(self.api, replace(self.usual, variant=self.usual.variant | values), self.size)
 
     def _strings(self, path: Path) -> Iterator[tuple[str, bytes]]:

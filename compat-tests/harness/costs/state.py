@@ -78,7 +78,7 @@ class StatefulBroker(sasl.SaslBroker):
         _ask(connection, [Request("SaslAuthenticate", 1, {"AuthBytes": f"\0{client.user}\0{PASSWORD}"})])
         return connection
 
-    def __enter__(self) -> "StatefulBroker":
+    def __enter__(self) -> StatefulBroker:
         return self.start()
 
     def __exit__(self, *_) -> None:

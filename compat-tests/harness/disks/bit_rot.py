@@ -91,7 +91,7 @@ class CorruptibleMachines(Machines):
             node.overrides["log.cleaner.enable"] = str(node.number in COMPACTING).lower()
             node.configure()
 
-    def __enter__(self) -> "CorruptibleMachines":
+    def __enter__(self) -> CorruptibleMachines:
         super().__enter__()
         try:
             self.boot()

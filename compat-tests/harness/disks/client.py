@@ -77,7 +77,7 @@ class Client:
                 if self._verify:
                     assert not error_in(self._connections[node].ask(*requests.identity(node.cluster_id, node.number)))
             return self._connections[node].ask(api, version, body)
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             if broken := self._connections.pop(node, None):
                 broken.close()
             return None

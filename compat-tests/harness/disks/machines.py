@@ -67,7 +67,7 @@ class Machines(Cluster):
         """True if the nodes have a store, also one from `overrides`."""
         return "ottla.remote.storage.url" in self.overrides
 
-    def __enter__(self) -> "Machines":
+    def __enter__(self) -> Machines:
         with ExitStack() as stack:
             if self.disks:
                 stack.enter_context(private_mounts())

@@ -38,7 +38,7 @@ class WatchedMachines(Machines):
                 node.overrides["log.dirs"] = f"{node.data},{second_dir(node)}"
             node.configure()
 
-    def __enter__(self) -> "WatchedMachines":
+    def __enter__(self) -> WatchedMachines:
         super().__enter__()
         with self._stack as stack:
             for disk in self.second_disks.values():

@@ -12,8 +12,8 @@ class Renderer:
 
     def __init__(self):
         self.helm = str(from_conda_forge("kubernetes-helm", "4.2") / "bin/helm")
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "pyyaml==6.0.3", "--target"]
-        sys.path.append(str(installed("pyyaml-6.0.3", lambda place: [*pip, place])))
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "pyyaml==6.0.5", "--target"]
+        sys.path.append(str(installed("pyyaml-6.0.5", lambda place: [*pip, place])))
 
     def __call__(self, namespace: str = "shop", options: tuple[str, ...] = (), **values) -> dict[str, dict]:
         """Returns the objects of the release `ottla`, by names such as `Service/ottla`."""

@@ -194,7 +194,7 @@ class Broker:
             )
         return self.process
 
-    def start(self) -> "Broker":
+    def start(self) -> Broker:
         """Formats the directory if needed, starts the broker, and waits until it has started."""
         self.begin()
         self.wait_started()

@@ -17,9 +17,9 @@ class CA:
         self.directory.mkdir(parents=True, exist_ok=True)
         self.certificate, self.key = self.directory / "ca.pem", self.directory / "ca.key"
         self._key(self.key)
-        self._openssl(
-            "req", "-new", "-x509", "-key", self.key, "-days", "3650", "-subj", f"/CN={name}", "-out", self.certificate
-        )
+        # Python's default context refuses a CA without a key usage.
+        fields = ["-days", "3650", "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign,cRLSign"]
+        self._openssl("req", "-new", "-x509", "-key", self.key, *fields, "-out", self.certificate)
 
     def issue(
         self,
@@ -27,8 +27,8 @@ class CA:
         names: str = "IP:127.0.0.1,DNS:localhost",
         expired: bool = False,
         more: str = "",
-        issuer: "Certificate | None" = None,
-    ) -> "Certificate":
+        issuer: Certificate | None = None,
+    ) -> Certificate:
         """Creates a certificate for `CN=name,O=Ottla` with these alternative names.
 
         `more` has further extensions, one in each line.
@@ -68,13 +68,13 @@ class CA:
         made.store.write_text(made.key.read_text() + made.certificate.read_text() + self.certificate.read_text())
         return made
 
-    def pkcs12(self, certificate: "Certificate", password: str) -> Path:
+    def pkcs12(self, certificate: Certificate, password: str) -> Path:
         """Writes a key store in the format PKCS12, with the certificate and its key. Returns its path."""
         store = certificate.store.with_suffix(".p12")
         self._openssl("pkcs12", "-export", "-in", certificate.store, "-passout", f"pass:{password}", "-out", store)
         return store
 
-    def jceks(self, certificate: "Certificate", password: str) -> Path:
+    def jceks(self, certificate: Certificate, password: str) -> Path:
         """Writes a key store in Java's format JCEKS, with the certificate and its key. Returns its path."""
         store = certificate.store.with_suffix(".jceks")
         source = ["-srckeystore", str(self.pkcs12(certificate, password)), "-srcstorepass", password]

@@ -86,7 +86,7 @@ def accepts(port: int, context: ssl.SSLContext, session: ssl.SSLSession | None =
     try:
         with connect(port, context, session) as client:
             return is_served(client)
-    except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+    except ssl.SSLError, ConnectionResetError, BrokenPipeError:
         return False
 
 
@@ -109,7 +109,7 @@ class FalseController:
         broker.write_config()
         broker.begin()
 
-    def __enter__(self) -> "FalseController":
+    def __enter__(self) -> FalseController:
         return self
 
     def __exit__(self, *_) -> None:

@@ -39,9 +39,7 @@ class Node(Broker):
 
     process_group = 0
 
-    def __init__(
-        self, cluster: "Cluster", number: int, roles: str, kind: str, version: str, machine: int | None = None
-    ):
+    def __init__(self, cluster: Cluster, number: int, roles: str, kind: str, version: str, machine: int | None = None):
         self.cluster, self.number, self.roles = cluster, number, roles
         #: The number of the node's host and directory. It differs from the node id only for a replacement node.
         self.machine = machine or number
@@ -136,7 +134,7 @@ class Node(Broker):
                 connection.request("GET", path)
                 response = connection.getresponse()
                 return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None, ""
 
     def pause(self) -> None:
@@ -179,7 +177,7 @@ class Node(Broker):
         self.format()
         self.directory_id = re.search(r"^directory\.id=(\S+)", (fresh / "meta.properties").read_text(), re.MULTILINE)[1]
 
-    def become(self, kind: str, version: str = settings.KAFKA_BROKER_VERSION) -> "Node":
+    def become(self, kind: str, version: str = settings.KAFKA_BROKER_VERSION) -> Node:
         """Changes the kind that the stopped node has at its next start. Its files stay."""
         assert not self.alive(), f"node {self.number} runs"
         self.target, self.version = kind, version
@@ -313,7 +311,7 @@ class Cluster:
 
     # ---- running
 
-    def start(self, patience: float = 2 * settings.PATIENCE) -> "Cluster":
+    def start(self, patience: float = 2 * settings.PATIENCE) -> Cluster:
         """Starts all stopped nodes and waits for them."""
         starting = [n for n in self.nodes.values() if not n.alive()]
         for node in starting:

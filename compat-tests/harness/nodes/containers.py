@@ -36,11 +36,11 @@ class Container:
     def bootstrap(self) -> str:
         return f"127.0.0.1:{self.port}"
 
-    def start(self) -> "Container":
+    def start(self) -> Container:
         docker("start", self.id)
         return self
 
-    def serving(self) -> "Container":
+    def serving(self) -> Container:
         """Starts the container and waits until the broker serves clients."""
         self.start()
         until(f"{STARTED!r} in the log", lambda: STARTED in self.log)

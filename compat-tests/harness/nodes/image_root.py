@@ -92,7 +92,7 @@ class Container:
         until("the broker", lambda: "Kafka Server started" in self.log or process.poll() is not None)
         return process.poll()
 
-    def start(self, script: str = "/etc/kafka/docker/run") -> "Container":
+    def start(self, script: str = "/etc/kafka/docker/run") -> Container:
         """Runs the container's command until the broker serves."""
         assert self._launch(script) is None, self.log
         return self

@@ -54,7 +54,7 @@ class SecureCluster(Cluster):
         user = ["--add-scram", f"{SCRAM}=[name={NODE[0]},password={NODE[1]}]"]
         return super().format_options(node) + (user if node.is_controller else [])
 
-    def start(self, patience: float = 2 * settings.PATIENCE) -> "SecureCluster":
+    def start(self, patience: float = 2 * settings.PATIENCE) -> SecureCluster:
         """Starts the nodes and creates the ACLs. Checks that each broker enforces them, also in forwarded requests."""
         super().start(patience)
         rules = [acl(*one, "*") | {"Principal": "User:app"} for one in ALLOWED]

@@ -52,7 +52,7 @@ def partitions_by(node: Node, topic: str, timeout: float = SILENCE) -> dict[int,
     try:
         with Connection(node, timeout) as connection:
             answer = connection.ask(*requests.metadata(7, topic))
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         return {}
     return {
         p["PartitionIndex"]: Partition(
@@ -115,7 +115,7 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
     try:
         with Connection(node, timeout) as connection:
             answer = connection.ask("DescribeQuorum", 2, {"Topics": topics})
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         return None
     if answer["ErrorCode"] or len(answer["Topics"]) != 1:
         return None
@@ -158,7 +158,7 @@ def coordinator(cluster: Cluster, group: str) -> int | None:
         try:
             with Connection(node, SILENCE) as connection:
                 answer = connection.ask("FindCoordinator", 1, {"Key": group})
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             continue
         if answer["ErrorCode"] == 0:
             return answer["NodeId"]
@@ -184,7 +184,7 @@ def metadata_outage(cluster: Cluster, lost: int | None, began: float, name: str,
             try:
                 with Connection(node, 2) as connection:
                     answer = connection.ask("CreateTopics", 2, body)
-            except (OSError, AssertionError):
+            except OSError, AssertionError:
                 continue
             if answer["Topics"][0]["ErrorCode"] in (0, TOPIC_ALREADY_EXISTS):
                 return time.monotonic() - began

@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 from harness.ports import free_port
 from harness.stores.server import Server, exchange, installed
 
-VERSION = "3.37.0"
+VERSION = "3.38.0"
 ACCOUNT, CONTAINER = "ottlatests", "records"
 KEY = base64.b64encode(b"the key of the tests' account").decode()
 

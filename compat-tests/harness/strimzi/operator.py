@@ -69,7 +69,7 @@ class Operator:
         self.pods[node] = Pod(home, self.spec, node, self._hosts[node], hosts, self.secrets, user)
         return self.pods[node]
 
-    def start(self) -> "Operator":
+    def start(self) -> Operator:
         """Creates all pods, and waits until they are ready."""
         for node in range(len(self.spec.roles)):
             self.create(node)

@@ -27,6 +27,7 @@ _RUN_KAFKA = f"""
 set -e
 config=/opt/kafka/custom-config/server.config
 dir=$(sed -n 's/^metadata.log.dir=//p' $config)
+export JAVA_HOME=/opt/jdk
 export OTTLA_COMPAT_CACHE=/opt/cache KAFKA_HEAP_OPTS=-Xmx512m KAFKA_LOG4J=/opt/tools/server-log4j2.properties
 [ -e $dir/meta.properties ] || /opt/tools/run-class {settings.KAFKA_TOOLS_VERSION} kafka.tools.StorageTool format \\
     -t={CLUSTER_ID} -r={config.METADATA_VERSION} -c=$config -g
@@ -93,6 +94,8 @@ class Pod:
             "/run/secrets/kubernetes.io/serviceaccount:ro": secrets.account,
         }
         kafka = {"/opt/cache/kafka:ro": settings.CACHE / "kafka", "/opt/tools:ro": settings.ROOT / "kafka"}
+        # The JDK may be anywhere, but the pod sees only the root file system and has its own PATH.
+        kafka["/opt/jdk:ro"] = Path(shutil.which("java")).resolve().parents[1]
         return mounts | (kafka if is_kafka else {})
 
     @property

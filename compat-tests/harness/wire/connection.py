@@ -128,7 +128,7 @@ class Connection:
         """Sends bytes. If the broker has closed the connection, only the next read notices it."""
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             pass
 
     def receive(self) -> bytes | None:
@@ -156,7 +156,7 @@ class Connection:
     def close(self) -> None:
         self.socket.close()
 
-    def __enter__(self) -> "Connection":
+    def __enter__(self) -> Connection:
         return self
 
     def __exit__(self, *_) -> None:

@@ -12,38 +12,38 @@ class Writer:
     def __init__(self, data: bytes = b""):
         self.data = data
 
-    def _pack(self, form: str, value: int) -> "Writer":
+    def _pack(self, form: str, value: int) -> Writer:
         self.data += struct.pack(form, value)
         return self
 
-    def i8(self, value: int) -> "Writer":
+    def i8(self, value: int) -> Writer:
         return self._pack(">b", value)
 
-    def i16(self, value: int) -> "Writer":
+    def i16(self, value: int) -> Writer:
         return self._pack(">h", value)
 
-    def i32(self, value: int) -> "Writer":
+    def i32(self, value: int) -> Writer:
         return self._pack(">i", value)
 
-    def raw(self, value: bytes) -> "Writer":
+    def raw(self, value: bytes) -> Writer:
         self.data += value
         return self
 
-    def string(self, value: str | None) -> "Writer":
+    def string(self, value: str | None) -> Writer:
         """Writes a nullable string with a two-byte length."""
         return self.i16(-1) if value is None else self.i16(len(value.encode())).raw(value.encode())
 
-    def uvarint(self, value: int) -> "Writer":
+    def uvarint(self, value: int) -> Writer:
         while value > 127:
             self.data += bytes([value & 127 | 128])
             value >>= 7
         self.data += bytes([value])
         return self
 
-    def compact_string(self, value: str | None) -> "Writer":
+    def compact_string(self, value: str | None) -> Writer:
         return self.uvarint(0) if value is None else self.uvarint(len(value.encode()) + 1).raw(value.encode())
 
-    def tags(self) -> "Writer":
+    def tags(self) -> Writer:
         """Writes an empty tag section."""
         return self.uvarint(0)
 

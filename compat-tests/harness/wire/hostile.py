@@ -62,7 +62,7 @@ class Attack:
         self._end = threading.Event()
         self._thread = threading.Thread(target=self._send)
 
-    def __enter__(self) -> "Attack":
+    def __enter__(self) -> Attack:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 8192)), hard))
         for opening in self.openings:
@@ -80,7 +80,7 @@ class Attack:
                 return
             try:
                 self.sockets[number].send(b"\0")
-            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 pass
             except OSError:
                 self.sockets[number].close()

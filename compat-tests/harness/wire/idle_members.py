@@ -33,7 +33,7 @@ class IdleMember:
         self.connection = Connection(broker, client_id="the-client")
         self.api, self.identity, self.owned, self.epoch = api, identity, owned, 0
 
-    def join(self, body: dict) -> "IdleMember":
+    def join(self, body: dict) -> IdleMember:
         """Joins with the fields that only the first heartbeat has."""
 
         def joined() -> bool:

@@ -72,7 +72,7 @@ class Member:
         self.epoch, self.owned, self.reported = 0, set(), set()
         return self.send(**self.fields | self.owning(set()) | fields)
 
-    def join(self, **fields) -> "Member":
+    def join(self, **fields) -> Member:
         self.accept(self.try_join(**fields))
         return self
 
@@ -191,7 +191,7 @@ class Classic:
             self.owned = flat(schema.decode(reader.i16(), reader)["AssignedPartitions"], "Topic")
         return answer["ErrorCode"]
 
-    def join(self) -> "Classic":
+    def join(self) -> Classic:
         assert self.try_join() == 0, self.joined
         assert self.sync() == 0
         return self

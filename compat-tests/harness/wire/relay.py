@@ -49,7 +49,7 @@ class Relay:
         #: Sees the bytes of each request before the broker does, except for Produce.
         self.inspect = lambda request: None
 
-    def to(self, broker) -> "Relay":
+    def to(self, broker) -> Relay:
         """Starts to forward connections to this broker."""
         self._broker = (broker.host, broker.port)
         threading.Thread(target=self._accept, daemon=True).start()
@@ -107,7 +107,7 @@ class Relay:
                             return _ignore(client)
                         self._deliver_late(broker)
                         client.sendall(frame(answer))
-            except (ConnectionError, OSError):
+            except ConnectionError, OSError:
                 return
 
     def _gather(self, client: socket.socket, broker: socket.socket, first: bytes) -> list[tuple[str, bytes]]:

@@ -28,7 +28,7 @@ class Versions:
     last: int
 
     @classmethod
-    def parse(cls, text: str | None) -> "Versions":
+    def parse(cls, text: str | None) -> Versions:
         if text is None or text == "none":
             return cls(1, 0)
         first, _, last = text.partition("-")
@@ -50,7 +50,7 @@ class Field:
     tag: int
     default: object
     entity: str | None
-    fields: tuple["Field", ...] = field(repr=False)
+    fields: tuple[Field, ...] = field(repr=False)
 
     @property
     def is_array(self) -> bool:

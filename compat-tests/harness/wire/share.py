@@ -98,7 +98,7 @@ class Sharer(Member):
         body = {"GroupId": self.group.name, "MemberId": self.name, "MemberEpoch": self.epoch} | fields
         return when_ready(lambda: (self.connection or self.group.client).ask(self.HEARTBEAT, version, body))
 
-    def wait_for(self, places: Places) -> "Sharer":
+    def wait_for(self, places: Places) -> Sharer:
         """Sends heartbeats until the member has exactly this assignment."""
         until(f"{self.name} to get {sorted(places)}", lambda: self.owned == places or not self.beat())
         return self
@@ -171,7 +171,7 @@ class Session:
         """Ends the session with last acknowledgements, and returns the error code. The connection stays open."""
         return self.acknowledge(*acks, ShareSessionEpoch=CLOSE)
 
-    def __enter__(self) -> "Session":
+    def __enter__(self) -> Session:
         return self
 
     def __exit__(self, *_) -> None:

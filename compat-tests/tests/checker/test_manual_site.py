@@ -45,6 +45,7 @@ def small_manual(root: Path, pages: dict[str, str]) -> Path:
     """Makes a checkout with the real scripts and configuration, whose manual has only these pages."""
     docs = root / "docs"
     shutil.copytree(settings.CHECKOUT / "scripts", root / "scripts")
+    (root / "compat-tests").symlink_to(settings.ROOT)
     shutil.copytree(settings.CHECKOUT / "docs/theme", docs / "theme")
     shutil.copy(settings.CHECKOUT / "docs/book.toml", docs)
     (docs / "adr").mkdir()

@@ -37,7 +37,7 @@ def run(sandbox, *command: object) -> str:
 
 
 def test_junit_example_passes(sandbox):
-    artifact = "org.junit.platform:junit-platform-console-standalone:1.14.4"
+    artifact = "org.junit.platform:junit-platform-console-standalone:6.1.3"
     fetch = ["mvn", "-q", "-B", "dependency:copy", "-DoutputDirectory=lib", f"-Dartifact={artifact}"]
     subprocess.run(fetch, cwd=sandbox.directory, check=True)
     classes = f".:lib/*:{settings.CACHE}/kafka/{settings.KAFKA_BROKER_VERSION}/*"

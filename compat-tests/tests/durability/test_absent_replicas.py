@@ -32,7 +32,7 @@ def stored(node: Node, topic: str) -> list[logs.Record] | None:
     """Returns the records in a replica's files. None while compaction replaces files."""
     try:
         return logs.read(node.segments(topic)).records
-    except (FileNotFoundError, AssertionError):
+    except FileNotFoundError, AssertionError:
         return None
 
 

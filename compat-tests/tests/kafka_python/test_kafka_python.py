@@ -11,7 +11,7 @@ from kafka.structs import OffsetAndMetadata
 from harness import settings
 from harness.waiting import until
 
-#: A rebalance must begin and end within one poll, because kafka-python 3.0.12 has a bug. It affects a leader that
+#: A rebalance must begin and end within one poll, because kafka-python 3.0.13 has a bug. It affects a leader that
 #: rejoins after a metadata update, which happens because the first assignment is made without metadata. If a poll ends
 #: between JoinGroup and SyncGroup, that leader loses its new assignment. `_perform_assignment`
 #: (coordinator/consumer.py) sets `need_rejoin` to false, and no later poll waits for `_join_task` (coordinator/base.py)
@@ -22,7 +22,7 @@ POLL_MS = 1000
 
 @pytest.fixture(autouse=True, scope="module")
 def create_response_classes():
-    """Creates the classes of all responses in advance, because kafka-python 3.0.12 has a race.
+    """Creates the classes of all responses in advance, because kafka-python 3.0.13 has a race.
 
     It creates the class of a response's version at its first use. If threads of two clients do this at the same
     time, the class that is registered, by a weak reference, is not the one that is kept (protocol/api_message.py,

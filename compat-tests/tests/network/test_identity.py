@@ -110,7 +110,7 @@ def test_kafka_starts_when_snapshots_name_replaced_disks(new_cluster):
     def has_fields(node: Node) -> bool:
         try:
             newest = max(node.data.glob("__cluster_metadata-0/*.checkpoint")).read_bytes()
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return False
         return all(field in newest for field in fields)
 

@@ -171,7 +171,7 @@ def test_trusts_javas_store_when_no_other_is_set(new_broker, tmp_path):
         try:
             with Connection(place) as connection:
                 return connection.ask("ApiVersions", 0)["ErrorCode"] == 0
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             return False
 
     assert accepts(ca) and not accepts(other)

@@ -55,7 +55,7 @@ def accepts(broker, listener: str, certificate=None) -> bool:
     try:
         with Connection(place(broker, listener, certificate)) as connection:
             return connection.ask("ApiVersions", 0)["ErrorCode"] == 0
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         return False
 
 

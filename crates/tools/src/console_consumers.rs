@@ -67,17 +67,18 @@ pub(crate) fn end(
 /// Prints the error that stops the consumer. Returns the exit code, which is 0 despite the error, as in
 /// Kafka's tool.
 pub(crate) fn report_fatal_error(error: &Exception) -> u8 {
-    console::error(&format!(
-        "ERROR Error processing message, terminating consumer process: \n{}",
-        error.trace()
-    ));
+    report_fatal_trace(&error.trace())
+}
+
+fn report_fatal_trace(trace: &str) -> u8 {
+    console::error(&format!("ERROR Error processing message, terminating consumer process: \n{trace}"));
     0
 }
 
-/// Reports that no record arrived within `--timeout-ms`, as a `TimeoutException` whose message is Java's
-/// `null`. Returns the exit code.
+/// Reports that no record arrived within `--timeout-ms`, as a `TimeoutException` without a message.
+/// Returns the exit code.
 pub(crate) fn timed_out() -> u8 {
-    report_fatal_error(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
+    report_fatal_trace("org.apache.kafka.common.errors.TimeoutException\n")
 }
 
 /// Reports that standard output can no longer be written to. Returns the exit code.

@@ -4,8 +4,6 @@ with ottla.start(topics=["orders:3"]) as broker:
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,5 @@
 """The fixture `ottla_broker`. pytest loads this plugin by itself once the wheel is installed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any
