@@ -8,7 +8,7 @@ ARG BINARY=build
 
 # The compiler runs on this machine's architecture, because an emulated one would take hours. Old versions of Docker do not set
 # BUILDPLATFORM.
-FROM --platform=${BUILDPLATFORM:-linux} rust:1.95-bookworm AS build
+FROM --platform=${BUILDPLATFORM:-linux} rust:1.100-bookworm AS build
 ARG TARGETARCH
 WORKDIR /src
 # These packages have their own layer, so that a change of the code does not install them again.

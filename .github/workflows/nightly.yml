@@ -28,7 +28,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: rustup toolchain install nightly --profile minimal
       - run: scripts/test explore --for 4h
       - if: failure()
         uses: actions/upload-artifact@v4

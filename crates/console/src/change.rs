@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use axum::http::StatusCode;
 use futures::{FutureExt as _, future::LocalBoxFuture};
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_security_core::Principal;
 use tracing::info;
 
@@ -31,9 +31,9 @@ pub(crate) struct Change {
     /// Text of the button.
     pub action: &'static str,
     /// Explanations and inputs.
-    pub fields: Markup,
+    pub fields: Html,
     /// The effects that the current values would have. The browser script refreshes them after each input.
-    pub preview: Markup,
+    pub preview: Html,
     /// The shell command that makes the same change, without secrets.
     pub command: String,
     /// The name that the user must type to confirm a destructive change.
@@ -51,11 +51,11 @@ pub(crate) struct Change {
 /// Success messages of the latest changes, shown on the page to which each change redirects.
 /// Each entry has a random id, the user who made the change, and the message.
 #[derive(Default)]
-pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Markup)>);
+pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Html)>);
 
 impl Notices {
     /// Returns the notice that a page's URL names, if it is for this user.
-    pub(crate) fn of(&self, request: &Request) -> Option<Markup> {
+    pub(crate) fn of(&self, request: &Request) -> Option<Html> {
         let found = self.0.iter().find(|(id, user, _)| id == request.text("done") && *user == request.user);
         found.map(|(.., notice)| notice.clone())
     }
@@ -118,7 +118,7 @@ impl Change {
         })
     }
 
-    fn effects(&self) -> Markup {
+    fn effects(&self) -> Html {
         html! {
             div.harmless[self.is_harmless] { (self.preview) }
             (html::command("Equivalent command", &self.command))

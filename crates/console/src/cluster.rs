@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_balancer_manager::CALL_TIMEOUT;
 use ottla_client::{Client, Destination, Error, Node, Topic};
 use ottla_codec::{Request, messages::OttlaReportRequest};
@@ -34,7 +34,7 @@ impl<T> BrokerResponses<T> {
     }
 
     /// Returns a warning if brokers are missing.
-    pub(crate) fn warning(&self) -> Markup {
+    pub(crate) fn warning(&self) -> Html {
         let missing: Vec<_> = self.missing().map(|node| node.id).collect();
         let text = html! { "No answer from broker " (html::list(&missing)) ". Its values are missing from this page." };
         html! { @if !missing.is_empty() { (html::alert(Tone::Warn, text)) } }
@@ -48,7 +48,7 @@ impl BrokerResponses<Report> {
     }
 
     /// Returns a warning if the lags of the groups of a topic may be incomplete.
-    pub(crate) fn unknown_groups_warning(&self, topic: &str) -> Markup {
+    pub(crate) fn unknown_groups_warning(&self, topic: &str) -> Html {
         let lacks = |report: &Report| {
             report.lacks_groups || report.queues.iter().any(|it| it.topic == topic && it.load_error.is_some())
         };

@@ -8,7 +8,7 @@ mod text;
 use std::ops::Range;
 
 pub(crate) use diff::difference;
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use ottla_mirror_state::stored::Mirror;
 use ottla_security_core::Principal;
 pub(crate) use prefix::with_prefix;
@@ -51,7 +51,7 @@ impl Tone {
 }
 
 /// Returns a whole document.
-pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup {
+pub(crate) fn document(request: &Request, title: &str, body: &Html) -> Html {
     let is_current = |path: &str| request.path == path || (path != "/" && request.path.starts_with(path));
     let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
     let exists = |section: &&(&str, &str)| match section.0 {
@@ -115,17 +115,17 @@ pub(crate) fn error_page(error: PageError) -> Reply {
 }
 
 /// Returns the first heading of a page, with buttons beside it.
-pub(crate) fn heading(title: &str, actions: &Markup) -> Markup {
+pub(crate) fn heading(title: &str, actions: &Html) -> Html {
     html! { div.heading { h1 { (title) } div.actions { (actions) } } }
 }
 
 /// Returns a button that leads to the form of a change. A read-only console has no button.
-pub(crate) fn action(request: &Request, name: &str, url: &str) -> Markup {
+pub(crate) fn action(request: &Request, name: &str, url: &str) -> Html {
     html! { @if request.may_change() { a.button href=(url) { (name) } } }
 }
 
 /// Returns the tab bar that links the views of one object.
-pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Markup {
+pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Html {
     html! {
         nav.tabs aria-label="Views" {
             @for (path, name) in tabs {
@@ -136,36 +136,36 @@ pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str
 }
 
 /// Marks a part of a page that the browser script refreshes periodically.
-pub(crate) fn live(part: &Markup) -> Markup {
+pub(crate) fn live(part: &Html) -> Html {
     html! { div #live { (part) } p.hint { button #pause hidden { "Pause updates" } } }
 }
 
-pub(crate) fn alert(tone: Tone, text: impl Render) -> Markup {
+pub(crate) fn alert(tone: Tone, text: impl ToHtml) -> Html {
     html! { div class={ "alert " (tone.class()) } role=(if tone == Tone::Bad { "alert" } else { "status" }) { (text) } }
 }
 
-pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+pub(crate) fn badge(tone: Tone, text: &str) -> Html {
     html! { span class={ "badge " (tone.class()) } { (text) } }
 }
 
 /// Returns a command with a button that copies it.
-pub(crate) fn command(label: &str, command: &str) -> Markup {
+pub(crate) fn command(label: &str, command: &str) -> Html {
     html! { div.command { div { span.hint { (label) } button.copy type="button" { "Copy" } } pre { (command) } } }
 }
 
 /// Returns a row of tiles, each with a label and a large value.
-pub(crate) fn tiles(tiles: &[(&str, String)]) -> Markup {
+pub(crate) fn tiles(tiles: &[(&str, String)]) -> Html {
     html! { dl.tiles { @for (name, value) in tiles { div { dt { (name) } dd { (value) } } } } }
 }
 
 /// Returns the placeholder for an empty list.
-pub(crate) fn empty(text: &str) -> Markup {
+pub(crate) fn empty(text: &str) -> Html {
     html! { p.card.empty { (text) } }
 }
 
 /// Returns a table. In `columns`, the prefix `#` marks a numeric column, and `_` a header that is visually
 /// hidden.
-pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
+pub(crate) fn table(name: &str, columns: &[&str], rows: &Html) -> Html {
     html! {
         div.table role="region" aria-label=(name) tabindex="0" {
             table {
@@ -181,7 +181,7 @@ pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
 }
 
 /// Returns the rows that the current page shows, and links to the other pages.
-pub(crate) fn paginate(request: &Request, total: usize) -> (Range<usize>, Markup) {
+pub(crate) fn paginate(request: &Request, total: usize) -> (Range<usize>, Html) {
     let last = total.div_ceil(ROWS).max(1);
     let page = request.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
     let rows = (page - 1) * ROWS..total.min(page * ROWS);
@@ -199,7 +199,7 @@ pub(crate) fn paginate(request: &Request, total: usize) -> (Range<usize>, Markup
 }
 
 /// Returns a form that filters a list by the parameter `q`. The form keeps the parameters in `kept`.
-pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Markup) -> Markup {
+pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Html) -> Html {
     html! {
         form.filter role="search" action=(request.path) {
             @for name in kept { input type="hidden" name=(name) value=(request.text(name)); }
@@ -217,7 +217,7 @@ pub(crate) fn matcher(request: &Request) -> impl Fn(&str) -> bool + use<> {
 }
 
 /// Returns an input with its label and help.
-pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Markup {
+pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Html {
     html! {
         label.field {
             span { (label) }
@@ -228,7 +228,7 @@ pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Markup 
 }
 
 /// Returns a drop-down list. Each option is a value and its label.
-pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
+pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&str, &str)]) -> Html {
     html! {
         label.field {
             span { (label) }
@@ -239,11 +239,11 @@ pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&st
     }
 }
 
-pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Markup {
+pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Html {
     check_box_with(label, name, request.is_checked(name))
 }
 
-pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Markup {
+pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Html {
     html! {
         label.check { input type="checkbox" name=(name) checked[is_checked]; (label) }
         // A browser sends nothing for an unchecked box. Without this empty value, the parameter in the URL
@@ -253,16 +253,16 @@ pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Marku
 }
 
 /// Returns a progress bar for a fraction between 0 and 1.
-pub(crate) fn bar(fraction: f64, label: &str) -> Markup {
+pub(crate) fn bar(fraction: f64, label: &str) -> Html {
     let fraction = if fraction.is_finite() { fraction.clamp(0.0, 1.0) } else { 0.0 };
     html! { progress value=(format!("{fraction:.3}")) aria-label=(label) {} }
 }
 
-pub(crate) fn topic_link(name: &str) -> Markup {
+pub(crate) fn topic_link(name: &str) -> Html {
     html! { a href=(url("/topics/show", &[("topic", name)])) { (name) } }
 }
 
-pub(crate) fn group_link(id: &str) -> Markup {
+pub(crate) fn group_link(id: &str) -> Html {
     html! { a href=(url("/groups/show", &[("group", id)])) { @if id.is_empty() { "(empty id)" } (id) } }
 }
 

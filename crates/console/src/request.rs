@@ -20,7 +20,7 @@ use std::{
 };
 
 use axum::http::StatusCode;
-use maud::Markup;
+use maud::Html;
 use ottla_client::{Client, ClientOptions, Error, PeerOptions, text};
 use ottla_codec::messages::OttlaActAsRequest;
 use ottla_http::RemoteClient;
@@ -70,10 +70,10 @@ pub(crate) enum Reply {
     Page {
         status: StatusCode,
         title: String,
-        body: Markup,
+        body: Html,
     },
     /// An HTML fragment for the browser script.
-    Fragment(Markup),
+    Fragment(Html),
     /// A download.
     File {
         name: String,
@@ -87,7 +87,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    pub(crate) fn page(title: impl Into<String>, body: Markup) -> Result<Self> {
+    pub(crate) fn page(title: impl Into<String>, body: Html) -> Result<Self> {
         Ok(Self::Page { status: StatusCode::OK, title: title.into(), body })
     }
 

@@ -222,7 +222,7 @@ async fn render(page: Page, request: &Request) -> Response {
         None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.url())]))),
         _ => page(request).await,
     };
-    let document = |status, text: maud::Markup| {
+    let document = |status, text: maud::Html| {
         let text = html::with_prefix(text.into_string(), prefix);
         (status, content(request, "text/html; charset=utf-8", text.into_bytes())).into_response()
     };

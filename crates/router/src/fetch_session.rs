@@ -184,7 +184,7 @@ impl FetchSessions {
         }
         let change = |all: usize| Some(all - before + bytes).filter(|all| *all <= self.limits.bytes);
         let fits = bytes <= MAX_SESSION_BYTES
-            && self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok();
+            && self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok();
         if fits {
             entry.set_bytes(bytes);
         }

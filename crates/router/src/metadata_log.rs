@@ -36,7 +36,7 @@ pub trait MetadataLogView: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails, or `from` lies outside the log.
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>>;
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<FramePart, 2>>;
 
     /// Returns the newest snapshot, except the bootstrap snapshot.
     fn latest_snapshot(&self) -> Option<SnapshotId>;

@@ -165,8 +165,8 @@ impl MetadataLogView for FakeLog {
         epochs
     }
 
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
-        let mut parts: SmallVec<[FramePart; 2]> = SmallVec::new();
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<FramePart, 2>> {
+        let mut parts: SmallVec<FramePart, 2> = SmallVec::new();
         let mut left = max_bytes;
         for batch in self.batches.lock().iter().filter(|batch| batch.header.next_offset() > from) {
             if !parts.is_empty() && batch.bytes.len() > left {

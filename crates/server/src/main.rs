@@ -11,7 +11,7 @@ use ottla_server::{
 };
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use tracing::{error, info, warn};
 
 /// Longest wait at exit for queued log lines. Lines that are still unwritten then are lost.
@@ -51,13 +51,13 @@ fn run_command() -> ExitCode {
         Command::Dev(args) => dev::run(&args, &environment, serve),
         Command::Remote(args) => remote_tool::run(&args, &environment),
         Command::Storage(Storage::Kafka(command)) => {
-            let outcome = storage_tool::run(&command, &environment, &mut StdRng::from_os_rng());
+            let outcome = storage_tool::run(&command, &environment, &mut rand::make_rng::<StdRng>());
             print(&outcome.out, &outcome.err, outcome.code)
         }
         Command::Storage(Storage::Check(args)) => storage_tool::check::run(&args, clock),
         Command::Storage(Storage::Salvage(args)) => storage_tool::salvage::run(&args, clock),
         Command::Storage(Storage::Restore(args)) => {
-            storage_tool::restore::run(&args, &environment, &clock, &mut StdRng::from_os_rng())
+            storage_tool::restore::run(&args, &environment, &clock, &mut rand::make_rng::<StdRng>())
         }
         Command::Tools => {
             let names: Vec<_> = TOOLS.iter().map(|tool| tool.name).chain(["kafka-storage"]).collect();
@@ -104,7 +104,7 @@ fn check_and_serve(
     cli::check_security(&loaded, environment, &clock, !args.check_config)?;
     cli::check_store(&loaded)?;
     if args.try_bucket {
-        let result = cli::try_bucket(&loaded, StdRng::from_os_rng().next_u64())?;
+        let result = cli::try_bucket(&loaded, rand::make_rng::<StdRng>().next_u64())?;
         return Ok(show(&format!("{}\n{result}", cli::check_config(&loaded))));
     }
     if args.check_config {
@@ -123,7 +123,7 @@ fn check_and_serve(
         let config = &loaded.broker;
         let format_all = args.formats_at_start();
         let formatted =
-            storage_tool::ensure_formatted(config, format_all, cluster_id, &mut StdRng::from_os_rng());
+            storage_tool::ensure_formatted(config, format_all, cluster_id, &mut rand::make_rng::<StdRng>());
         for dir in formatted.map_err(anyhow::Error::msg)? {
             info!("Formatting metadata directory {dir}");
         }

@@ -39,7 +39,7 @@ impl MetadataLogView for MetadataView {
         self.log.epochs()
     }
 
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<FramePart, 2>> {
         let end = self.high_watermark();
         if from >= end {
             return Ok(SmallVec::new());

@@ -19,7 +19,7 @@ use ottla_raft::{
 };
 use ottla_storage::LogConfig;
 use ottla_types::{METADATA_TOPIC, TopicPartition, millis};
-use rand::{SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
 use tracing::warn;
 
 use crate::{log_dirs::OpenDirs, node::NodeContext, random::random, storage_tool::scram};
@@ -51,7 +51,7 @@ pub(crate) fn start(
     }
     let mut bootstrap = initial_voters::bootstrap_records(&dir)?;
     let users = config.layers.static_config.initial_scram_users().iter();
-    bootstrap.add_users(users.map(|user| scram::credential_of(user, &mut StdRng::from_os_rng())));
+    bootstrap.add_users(users.map(|user| scram::credential_of(user, &mut rand::make_rng::<StdRng>())));
     let settings = Settings {
         node_id: config.node_id,
         cluster_id: cluster_id.clone(),

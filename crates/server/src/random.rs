@@ -1,12 +1,12 @@
 //! Creates random numbers and ids. Other crates get random numbers as arguments, so that tests can choose
 //! them.
 
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use uuid::Uuid;
 
 /// Returns a generator that the operating system has seeded.
 pub(crate) fn random() -> Box<dyn FnMut() -> u64 + Send> {
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     Box::new(move || rng.next_u64())
 }
 

@@ -18,7 +18,7 @@ use base64::{
 };
 use ottla_config::{BrokerConfig, ConfigError, ConfigErrors};
 use ottla_types::show_id;
-use rand::RngCore;
+use rand::Rng;
 use uuid::Uuid;
 
 use crate::cli::{StorageCommand, inspect_config};
@@ -54,11 +54,7 @@ fn load_config(file: &Path, environment: &[(String, String)]) -> Result<BrokerCo
 }
 
 /// Runs a command of the storage tool.
-pub fn run(
-    command: &StorageCommand,
-    environment: &[(String, String)],
-    rng: &mut dyn RngCore,
-) -> CommandOutput {
+pub fn run(command: &StorageCommand, environment: &[(String, String)], rng: &mut dyn Rng) -> CommandOutput {
     let load = |config: &Path| load_config(config, environment);
     let mut outcome = CommandOutput::default();
     let result = match command {
@@ -80,7 +76,7 @@ pub fn run(
 
 /// Returns a random id (version 4) whose text does not begin with a dash. On a command line, a dash would
 /// begin an option.
-pub fn random_id(rng: &mut dyn RngCore) -> Uuid {
+pub fn random_id(rng: &mut dyn Rng) -> Uuid {
     loop {
         let mut bytes = [0; 16];
         rng.fill_bytes(&mut bytes);

@@ -1,9 +1,9 @@
 //! Random numbers for authentication, salts and member ids.
 
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, rngs::StdRng};
 
 /// Returns a generator that the operating system has seeded.
 pub(crate) fn random() -> Box<dyn FnMut() -> u64 + Send> {
-    let mut rng = StdRng::from_os_rng();
+    let mut rng = rand::make_rng::<StdRng>();
     Box::new(move || rng.next_u64())
 }

@@ -98,7 +98,7 @@ impl Rescue {
     /// because none of them could then take over this worker's tasks.
     pub(crate) fn try_begin_call(&self) -> bool {
         let counted = |calls: usize| (calls + 1 < self.workers).then_some(calls + 1);
-        self.calls.fetch_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
+        self.calls.try_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
     }
 
     /// Registers a disk call of this worker, even if all other workers are in disk calls.

@@ -10,7 +10,7 @@ use std::{
     fmt::Write as _,
 };
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS};
 
 use super::{UNKNOWN, duration};
@@ -42,7 +42,7 @@ pub(crate) struct Chart<'a> {
 
 impl Chart<'_> {
     /// Renders the chart with its legend, which shows the latest values if they are recent.
-    pub(crate) fn draw(&self) -> Markup {
+    pub(crate) fn draw(&self) -> Html {
         let values = || self.series.iter().flat_map(|(_, points)| points.range(self.start()..));
         let highest = values().map(|(_, value)| *value).fold(0.0, f32::max);
         let top = round_up(highest);

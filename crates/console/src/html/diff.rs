@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline, group_diff_ops};
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ const MAX_LINES: usize = 10_000;
 const DIFF_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Returns the changed lines with their context. They are marked with `+` and `-` as well as with colors.
-pub(crate) fn difference(old: &str, new: &str) -> Markup {
+pub(crate) fn difference(old: &str, new: &str) -> Html {
     let is_truncated = [old, new].iter().any(|text| text.lines().nth(MAX_LINES).is_some());
     let [old, new] = [old, new].map(|text| Vec::from_iter(text.lines().take(MAX_LINES)));
     let deadline = (Instant::now() + DIFF_TIMEOUT).into_std();
@@ -46,9 +46,9 @@ mod tests {
     #[test]
     fn shows_only_neighbours_when_one_line_of_many_differs() {
         let lines = |text: &str| text.replace(' ', "\n");
-        let page = difference(&lines("1 2 3 4 5 6"), &lines("1 2 3 4 <b> 6")).0;
+        let page = difference(&lines("1 2 3 4 5 6"), &lines("1 2 3 4 <b> 6")).into_string();
         let changes = "<del class=\"bad\">- 5\n</del><ins class=\"good\">+ &lt;b&gt;\n</ins>";
         assert!(page.ends_with(&format!("\">  2\n  3\n  4\n{changes}  6\n</pre>")), "{page}");
-        assert_eq!(difference("a\nb", "a\nb").0, "<p>No line differs.</p>");
+        assert_eq!(difference("a\nb", "a\nb").into_string(), "<p>No line differs.</p>");
     }
 }

@@ -1,6 +1,6 @@
 //! Pages that list, add and remove ACLs, and that check whether a user has a permission.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::Acl;
 use ottla_security_core::{
     Principal,
@@ -71,7 +71,7 @@ fn removal_url(acl: &Acl) -> String {
 }
 
 /// Returns the heading and the tabs of all views about access.
-pub(crate) fn head(request: &Request, action: &Markup) -> Markup {
+pub(crate) fn head(request: &Request, action: &Html) -> Html {
     let tabs = [
         ("/access", "ACLs"),
         ("/access/check", "Check a permission"),
@@ -118,7 +118,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 
 /// Returns the inputs for a principal, an operation and a resource. `has_all` adds the operation All to the
 /// choices.
-fn fields(request: &Request, has_all: bool) -> Markup {
+fn fields(request: &Request, has_all: bool) -> Html {
     let options = |label, name, all: Vec<(i8, String)>| {
         let all: Vec<_> = all.into_iter().map(|(code, name)| (code.to_string(), name)).collect();
         let all = Vec::from_iter(all.iter().map(|(code, name)| (code.as_str(), name.as_str())));

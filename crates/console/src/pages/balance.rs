@@ -14,7 +14,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_balancer_core::{Goals, Load, MoveLimits, Plan, Progress, plan, with_program};
 use ottla_balancer_manager::{
     BalancerSnapshot, CALL_TIMEOUT, ClusterWatcher, Operator, PlanRun, RunOutcome, check_plan,
@@ -90,7 +90,7 @@ impl Operator for JobReporter {
 }
 
 /// Returns the progress of the job, or its result.
-pub(crate) fn progress(request: &Request) -> Markup {
+pub(crate) fn progress(request: &Request) -> Html {
     let job = request.shared.job.lock();
     let Some(job) = job.as_ref() else { return html! {} };
     let program = request.command("cluster", &[]);
@@ -205,7 +205,7 @@ async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option
     Ok((planned, obstacle.map(|why| with_program(html::sentence(&why.to_string()), &program))))
 }
 
-fn preview(plan: &Plan, program: &str) -> Markup {
+fn preview(plan: &Plan, program: &str) -> Html {
     let columns: [fn(&Load) -> String; 3] =
         [|it| number(it.replicas), |it| number(it.leaders), |it| size(it.bytes)];
     let rows = html! {

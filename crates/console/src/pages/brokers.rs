@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_balancer_core::{Load, Quorum};
 use ottla_client::Node;
 use ottla_diagnosis::{BrokerState, ClusterSnapshot, Diagnosis, QuorumState, disk_finding};
@@ -59,7 +59,7 @@ fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
     loads
 }
 
-fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Markup {
+fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Html {
     let loads = loads(snapshot);
     type Column = (fn(&Load) -> u64, fn(u64) -> String);
     let columns: [Column; 4] = [
@@ -106,7 +106,7 @@ fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Mar
     html::table("Brokers", &["Broker", "State", "#Replicas", "#Leaders", "#Size", "#In", "_Actions"], &rows)
 }
 
-fn disks(snapshot: &ClusterSnapshot) -> Markup {
+fn disks(snapshot: &ClusterSnapshot) -> Html {
     let rows = html! {
         @for (id, report) in &snapshot.reports {
             @for disk in &report.disks {
@@ -129,7 +129,7 @@ fn disks(snapshot: &ClusterSnapshot) -> Markup {
     html::table("Disks", &["Log directory", "State", "Used", "Scrub", "Corruption"], &rows)
 }
 
-fn network(views: &[NodeView]) -> Markup {
+fn network(views: &[NodeView]) -> Html {
     let rows = html! {
         @for view in views {
             tr {
@@ -151,7 +151,7 @@ fn network(views: &[NodeView]) -> Markup {
     html::table("Network", &["Node", "Unreachable peers", "#Clock skew"], &rows)
 }
 
-fn voters(quorum: &Quorum) -> Markup {
+fn voters(quorum: &Quorum) -> Html {
     let rows = html! {
         @for voter in &quorum.voters {
             tr {

@@ -6,7 +6,7 @@
 //! are combined for each sample time. A chart also needs the *coverage*, which says for each time whether all
 //! parts were known, so that it can mark the other values as incomplete.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_report::{Report, section};
 use ottla_types::CollectTree as _;
 
@@ -29,7 +29,7 @@ fn records(lag: f32) -> String {
 }
 
 /// Draws traffic, latency and lag. The reports need [`section::SAMPLES`].
-pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -> Markup {
+pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -> Html {
     // The console keeps the samples of earlier requests in `history`, because a broker loses its own when it
     // stops. They may have been fetched for other users, so a broker must confirm that this user may see
     // them.
@@ -75,7 +75,7 @@ pub(super) fn of_group(
     reports: &BrokerResponses<Report>,
     is_share_group: bool,
     lag: Option<i64>,
-) -> Markup {
+) -> Html {
     let now = seconds(request);
     let mut lags = Series::new();
     for (time, part) in reports.all().flat_map(|report| &report.lag_history) {

@@ -11,7 +11,7 @@
 //!    data it would delete. If there are any, the user must confirm the change by typing a name.
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{ConfigScope, Resource, text};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
 use ottla_config::{ConfigSource, Key, Scope, Unit, UpdateMode, java_trim, table, units};
@@ -82,7 +82,7 @@ impl ConfigResource<'_> {
 
 /// Lists the settings of a resource, with those set on the resource itself first and the defaults last. With
 /// the parameter `key`, it shows the form for that setting instead.
-async fn show(request: &Request, target: &ConfigResource<'_>, head: Markup) -> Result<Reply> {
+async fn show(request: &Request, target: &ConfigResource<'_>, head: Html) -> Result<Reply> {
     // `true` also requests the synonyms, from which `inherited` takes the value that applies after a removal.
     let config = request.client().configs(std::slice::from_ref(&target.resource), true).await?.pop();
     let mut entries = config.unwrap_or_default().0;
@@ -136,7 +136,7 @@ fn add_ottla_keys(entries: &mut Vec<Entry>, scope: Scope) {
     }
 }
 
-fn source(entry: &Entry, target: &ConfigResource<'_>) -> Markup {
+fn source(entry: &Entry, target: &ConfigResource<'_>) -> Html {
     match entry.config_source {
         own if own == target.source => html::badge(Tone::Good, "set here"),
         ONE_BROKER => html::badge(Tone::Plain, "broker"),
@@ -210,7 +210,7 @@ async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<
     join_all(lookups).await
 }
 
-fn fields(request: &Request, target: &ConfigResource<'_>, entry: &Entry, value: &str) -> Markup {
+fn fields(request: &Request, target: &ConfigResource<'_>, entry: &Entry, value: &str) -> Html {
     let key = target.key(entry);
     html! {
         @if let Some(key) = key { p { (key.doc) } }

@@ -1,7 +1,7 @@
 //! Shows the controller's latest decisions on the overview: what was changed in the cluster, by whom, and
 //! when.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_report::Report;
 
 use crate::html::{self, Tone};
@@ -11,7 +11,7 @@ const SHOWN: usize = 6;
 /// Number of characters after which a summary is truncated. Its row expands to the full audit log line.
 const MAX_CHANGE: usize = 90;
 
-pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
+pub(super) fn latest(report: &Report, now_ms: i64) -> Html {
     let rows = html! {
         @for decision in report.decisions.iter().rev().take(SHOWN) {
             tr {

@@ -1,7 +1,7 @@
 //! Shows findings, which are the problems and notes that `ottla-diagnosis` reports about the cluster or a
 //! group, each with its evidence and remedy.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_diagnosis::{Finding, GroupDiagnosis, Severity, SuggestedAction};
 
 use crate::{
@@ -18,13 +18,13 @@ pub(crate) fn tone(severity: Severity) -> Tone {
     }
 }
 
-pub(crate) fn badge(finding: &Finding) -> Markup {
+pub(crate) fn badge(finding: &Finding) -> Html {
     html::badge(tone(finding.severity), finding.kind)
 }
 
 /// Returns an alert box for each finding. `skipping_group` is the group, if any, for which linked records
 /// offer a skip button.
-pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Option<&str>) -> Markup {
+pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Option<&str>) -> Html {
     html! {
         @for finding in findings {
             (html::alert(tone(finding.severity), html! {
@@ -38,7 +38,7 @@ pub(crate) fn all(request: &Request, findings: &[Finding], skipping_group: Optio
 }
 
 /// Returns an alert box with the main finding about a group, for pages that cover more than this group.
-pub(crate) fn of_group(group: &GroupDiagnosis) -> Markup {
+pub(crate) fn of_group(group: &GroupDiagnosis) -> Html {
     let Finding { severity, kind, evidence, remedy, .. } = group.verdict();
     let text = html! { strong { "Group " (html::group_link(&group.id)) ": " (kind) "." } " " (evidence) " " (remedy) };
     html::alert(tone(*severity), text)

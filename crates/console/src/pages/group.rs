@@ -6,7 +6,7 @@ mod queue;
 use std::collections::HashMap;
 
 pub(crate) use details::GroupDetails;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_gatherer::group::Position;
 
 use super::findings;
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Returns the heading and the tabs of a group's views.
-pub(crate) fn head(request: &Request, id: &str) -> Markup {
+pub(crate) fn head(request: &Request, id: &str) -> Html {
     let action = |text, path| html::action(request, text, &html::url(path, &[("group", id)]));
     html! {
         (html::heading(if id.is_empty() { "(empty id)" } else { id }, &html! { (action("Reset offsets", "/groups/reset")) (action("Delete", "/groups/delete")) }))
@@ -49,7 +49,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     Reply::page(format!("Group {id}"), html! { (head(request, id)) (html::live(&live)) })
 }
 
-fn partitions(details: &GroupDetails, positions: &[Position], skipping_group: Option<&str>) -> Markup {
+fn partitions(details: &GroupDetails, positions: &[Position], skipping_group: Option<&str>) -> Html {
     let owners: HashMap<_, _> =
         details.members.iter().flat_map(|it| it.partitions.iter().map(move |at| (at, it))).collect();
     let number_or_unknown = |value: Option<i64>| value.map_or(UNKNOWN.into(), number);
@@ -76,7 +76,7 @@ fn partitions(details: &GroupDetails, positions: &[Position], skipping_group: Op
     )
 }
 
-fn members(details: &GroupDetails) -> Markup {
+fn members(details: &GroupDetails) -> Html {
     let rows = html! {
         @for member in details.members.iter().take(ROWS) {
             tr { td.name { (member.client_id) div.hint { (member.id) } } td { (member.host) } td.wide { (html::list(&member.partitions)) } }

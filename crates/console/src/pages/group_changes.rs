@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{OffsetTarget, by_topic};
 use ottla_gatherer::group::{self, Position};
 use ottla_types::{CollectTree as _, TopicPartition};
@@ -93,7 +93,7 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
 }
 
 /// Shows how many records the group would skip or repeat in each partition.
-fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
+fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Html {
     let changes =
         details.positions.iter().filter_map(|position| Some((position, *plan.get(&position.partition)?)));
     let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next_offset?));
@@ -183,7 +183,7 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
 }
 
 /// Describes how many records a group would reprocess or skip if it lost these offsets.
-fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
+fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Html {
     html::alert(
         Tone::Warn,
         html! { strong { "The group loses its progress." } " " (group::lost_progress(positions)) },

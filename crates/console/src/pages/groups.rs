@@ -1,6 +1,6 @@
 //! The list of groups of all types.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_diagnosis::{Diagnosis, GroupDiagnosis};
 use ottla_gatherer::gather;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Returns the table of groups. A narrow screen shows only its first three columns.
-pub(crate) fn table(groups: &[GroupDiagnosis]) -> Markup {
+pub(crate) fn table(groups: &[GroupDiagnosis]) -> Html {
     let rows = html! {
         @for group in groups {
             tr {

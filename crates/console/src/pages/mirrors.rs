@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::Error;
 use ottla_codec::messages::OttlaMirrorRequest;
 use ottla_mirror_core::{Action, GroupState, PartitionRow, Query, Status};
@@ -37,7 +37,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     Reply::page("Mirrors", html! { h1 { "Mirrors" } (html::live(&live)) })
 }
 
-fn source(mirror: &Status) -> Markup {
+fn source(mirror: &Status) -> Html {
     html! {
         p { "The source of " strong { (mirror.name) } " is cluster " (mirror.cluster_id) " at " (mirror.servers) "." }
         @for note in mirror.notes.iter().take(ROWS) {
@@ -55,7 +55,7 @@ fn tone(row: &PartitionRow<'_>) -> Tone {
 }
 
 /// Returns all partitions, those with problems first.
-fn partitions(request: &Request, mirrors: &BTreeMap<String, Status>) -> Markup {
+fn partitions(request: &Request, mirrors: &BTreeMap<String, Status>) -> Html {
     let mut all: Vec<_> = mirrors.values().flat_map(|it| it.rows().map(|row| (&it.name, row))).collect();
     all.sort_by_key(|(_, row)| tone(row));
     let (page_range, pages) = html::paginate(request, all.len());
@@ -74,7 +74,7 @@ fn partitions(request: &Request, mirrors: &BTreeMap<String, Status>) -> Markup {
     html! { (html::table("Partitions", &["Mirror", "Topic", "#Partition", "#Lag", "#Behind for", "State"], &rows)) (pages) }
 }
 
-fn groups(mirrors: &BTreeMap<String, Status>) -> Markup {
+fn groups(mirrors: &BTreeMap<String, Status>) -> Html {
     let all = mirrors.values().flat_map(|mirror| &mirror.groups);
     let waiting: Vec<_> = all.filter(|group| group.state != GroupState::Ready).take(ROWS).collect();
     let rows = html! {

@@ -1,6 +1,6 @@
 //! The start page: problems, charts, lagging groups, and the controller's latest decisions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_diagnosis::{Diagnosis, Severity};
 use ottla_gatherer::{CLUSTER, GROUPS, controllers, gather};
 use ottla_report::{TopicState, section};
@@ -56,7 +56,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     Reply::page("Overview", html! { (html::heading("Overview", &hint)) (html::live(&live)) })
 }
 
-fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
+fn summary(request: &Request, diagnosis: &Diagnosis) -> Html {
     let (problems, notes) =
         diagnosis.cluster.split_at(diagnosis.cluster.partition_point(|it| it.is_problem()));
     let noted = diagnosis.groups.iter().filter(|it| it.verdict().severity == Severity::Note).count();
@@ -78,7 +78,7 @@ fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
 }
 
 /// Returns a tile with a sum over the topics. As in the findings, internal topics are counted separately.
-fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize) -> Markup {
+fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize) -> Html {
     let [own, internal] = [false, true].map(|is_internal| {
         topics.map(|all| {
             all.iter().filter(|it| is_protected_topic(&it.name) == is_internal).map(of).sum::<usize>()
@@ -93,7 +93,7 @@ fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize)
     }
 }
 
-fn first_steps(request: &Request) -> Markup {
+fn first_steps(request: &Request) -> Html {
     let send =
         format!("echo hello | {}", request.command("kafka-console-producer", &["--topic", "greetings"]));
     html! {

@@ -1,6 +1,6 @@
 //! Shows one record, and serves its key, value and headers as downloads.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use ottla_client::dead_letters::Origin;
 use ottla_record_text::KeyOrValue;
 use ottla_records::RecordView;
@@ -117,7 +117,7 @@ impl Page<'_> {
         Reply::page(title, body)
     }
 
-    fn actions(&self, is_dead_letter: bool) -> Markup {
+    fn actions(&self, is_dead_letter: bool) -> Html {
         let PartitionSource { request, topic, partition, .. } = self.source;
         let offset = self.record.offset.to_string();
         let next = self.record.offset.saturating_add(1).to_string();
@@ -133,7 +133,7 @@ impl Page<'_> {
         }
     }
 
-    fn contents(&self) -> Markup {
+    fn contents(&self) -> Html {
         html! {
             (self.field("Key", KeyOrValue::Key, MAX_FIELD_BYTES))
             (self.field("Value", KeyOrValue::Value, MAX_VALUE_BYTES))
@@ -141,14 +141,14 @@ impl Page<'_> {
         }
     }
 
-    fn download(&self, part: &str) -> Markup {
+    fn download(&self, part: &str) -> Html {
         let url =
             self.url("/topics/download", &[("offset", &self.record.offset.to_string()), ("part", part)]);
         html! { a href=(url) aria-label={ "Download " (part) } { "Download" } }
     }
 
     /// Returns the key or value as JSON if it can be decoded, and a line about its schema.
-    fn decoded(&self, part: KeyOrValue) -> (Option<String>, Markup) {
+    fn decoded(&self, part: KeyOrValue) -> (Option<String>, Html) {
         let Some(data) = part.envelope(self.record) else { return (None, html! {}) };
         let Some(decoder) = self.source.decoder else {
             let hint = html! { p.hint { "These bytes may have the schema " (data.id) ". " (NO_REGISTRY) } };
@@ -172,7 +172,7 @@ impl Page<'_> {
 
     /// Renders the key or the value in at most `max_bytes` bytes of HTML. It is shown decoded with its
     /// schema, unless the user has chosen text or hex.
-    fn field(&self, name: &str, part: KeyOrValue, max_bytes: usize) -> Markup {
+    fn field(&self, name: &str, part: KeyOrValue, max_bytes: usize) -> Html {
         let Some(bytes) = part.of(self.record) else {
             return html! { h2 { (name) " " span.hint { "null" } } };
         };
@@ -195,7 +195,7 @@ impl Page<'_> {
         }
     }
 
-    fn headers(&self) -> Markup {
+    fn headers(&self) -> Html {
         let all = self.record.headers;
         let mut rows = String::new();
         let mut count = 0;
@@ -217,7 +217,7 @@ impl Page<'_> {
                     }
                 } }
             } };
-            rows += &row.0;
+            rows += &row.into_string();
             count += 1;
         }
         html! {
@@ -225,7 +225,7 @@ impl Page<'_> {
                 @if all.is_empty() { "none" }
                 @if count < all.len() { "the first " (html::number(count)) " of " (html::number(all.len())) }
             } }
-            @if count > 0 { (html::table("Headers", &["Key", "Value"], &PreEscaped(rows))) }
+            @if count > 0 { (html::table("Headers", &["Key", "Value"], &Html::from_already_escaped(rows))) }
         }
     }
 }

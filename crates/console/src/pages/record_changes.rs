@@ -14,7 +14,7 @@
 
 mod schemas;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_balancer_manager::CALL_TIMEOUT;
 use ottla_client::{ConfigScope, ProduceOptions, Resource, partition_of};
 use ottla_record_text::{KeyOrValue, OwnedHeaders, OwnedRecord, as_text};
@@ -195,7 +195,7 @@ fn fields(
     topic: &str,
     original: &OwnedRecord,
     initial_values: &[InitialValues; 2],
-) -> Markup {
+) -> Html {
     let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
     let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
     let key = initial_values[0].json.as_deref().or(key);

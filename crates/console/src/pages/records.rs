@@ -16,7 +16,7 @@ use std::{
     ops::Range,
 };
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::OffsetSpec;
 use ottla_types::{CollectTree as _, SharedSort as _, TopicPartition};
 
@@ -170,7 +170,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 
 /// Reads one page of records, or runs one step of a search, and renders the rows with a link that continues
 /// from there. The link also carries the `total` number of offsets, so that the progress covers all steps.
-async fn results(request: &Request) -> Result<Markup> {
+async fn results(request: &Request) -> Result<Html> {
     let decoder = Decoder::of(request);
     let partitions = select_partitions(request, decoder.as_ref()).await?;
     let filter = records::filter_of(request)?;
@@ -225,7 +225,7 @@ async fn read_warnings(
     partitions: &SelectedPartitions<'_>,
     readers: &[Reader<'_>],
     decoder: Option<&Decoder<'_>>,
-) -> Result<Markup> {
+) -> Result<Html> {
     let failed: Vec<_> =
         readers.iter().filter_map(|it| Some((it.source.partition, it.error.as_ref()?))).collect();
     if let Some((_, denied)) =
@@ -283,7 +283,7 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     }))
 }
 
-pub(crate) fn outcome_badge(outcome: TransactionOutcome) -> Markup {
+pub(crate) fn outcome_badge(outcome: TransactionOutcome) -> Html {
     match outcome {
         TransactionOutcome::Committed => html! {},
         TransactionOutcome::Aborted => html::badge(Tone::Bad, "aborted"),
@@ -291,7 +291,7 @@ pub(crate) fn outcome_badge(outcome: TransactionOutcome) -> Markup {
     }
 }
 
-fn rows(request: &Request, rows: &[Row]) -> Markup {
+fn rows(request: &Request, rows: &[Row]) -> Html {
     html! {
         @for row in rows {
             @let url = html::record_url(request.text("topic"), row.partition, row.offset);

@@ -13,7 +13,7 @@
 //! 2. The submission starts a *run*, which resends or discards the selection. A run has a time limit, so the
 //!    resulting message says how to continue if dead letters are left.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::dead_letters::{
     DeadLetterCounts, DeadLetterFilter, DeadLetters, Origin, ReadContext, ResendError, ResendOutcome,
 };
@@ -218,7 +218,7 @@ fn read_context<'a>(request: &'a Request, should_stop: &'a dyn Fn() -> bool) -> 
     ReadContext { client: request.client(), fetcher: request.fetcher(), record_limit, should_stop }
 }
 
-fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
+fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Html {
     let lines = html! {
         @for (row, Row { partition, offset, target, content, .. }) in rows.iter().enumerate() {
             @let id = format!("{partition}:{offset}");
@@ -239,7 +239,7 @@ fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
     }
 }
 
-fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Markup {
+fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Html {
     let targets =
         count.by_topic.iter().map(|(topic, count)| format!("{} to {topic}", html::count(count, "record")));
     let text = html! {

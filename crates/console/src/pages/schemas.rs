@@ -8,7 +8,7 @@ mod validation;
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_record_text::KeyOrValue;
 use ottla_registry_client::SubjectVersion;
 use ottla_schema_format::envelope::{SchemaId, parse_guid};
@@ -36,7 +36,7 @@ fn level_name(level: &str) -> String {
 }
 
 /// Returns a link to the schema of a record in `topic`.
-pub(super) fn schema_link(id: SchemaId, part: KeyOrValue, topic: &str) -> Markup {
+pub(super) fn schema_link(id: SchemaId, part: KeyOrValue, topic: &str) -> Html {
     let id = id.to_string();
     let url = html::url("/schemas/find", &[("id", &id), ("subject", &part.subject(topic))]);
     html! { a href=(url) { "Schema " (id) } }
@@ -118,7 +118,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the format, the latest version and the level of a subject, or dashes for those that are unknown.
-async fn details(registry: &Registry<'_>, name: &str) -> Markup {
+async fn details(registry: &Registry<'_>, name: &str) -> Html {
     let (latest, level) = match registry.authorize_subject(name).await {
         Ok(subject) => futures::join!(registry.version(&subject, None), registry.level(&subject)),
         Err(error) => (Err(error.clone()), Err(error)),
@@ -134,7 +134,7 @@ async fn details(registry: &Registry<'_>, name: &str) -> Markup {
 
 /// Returns one page of subjects. The API has no list of levels, so it takes requests for each row of that
 /// page, but none for the other subjects.
-async fn table(request: &Request, registry: &Registry<'_>, names: &[String]) -> Markup {
+async fn table(request: &Request, registry: &Registry<'_>, names: &[String]) -> Html {
     let (page_range, pages) = html::paginate(request, names.len());
     let rows = html! {
         @for subject in &names[page_range] {

@@ -1,6 +1,6 @@
 //! Creates, grows, purges and deletes topics.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{Error, OffsetSpec, Topic, new_topic};
 use ottla_config::units;
 use ottla_gatherer::contents::{OffsetRanges, unfinished_groups};
@@ -106,7 +106,7 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
 }
 
 /// Describes the loss of all records of a topic.
-async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
+async fn loss(request: &Request, topic: &Topic) -> Result<Html> {
     if !needs_preview(request, &topic.name) {
         return Ok(html! {});
     }

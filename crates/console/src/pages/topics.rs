@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{Config, ConfigScope, Resource};
 use ottla_config::units;
 use ottla_gatherer::contents::{OffsetRanges, group_lags};
@@ -103,7 +103,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the heading and the tabs of a topic's views.
-pub(crate) fn heading_and_tabs(request: &Request, name: &str) -> Markup {
+pub(crate) fn heading_and_tabs(request: &Request, name: &str) -> Html {
     let action = |text, path| html::action(request, text, &html::url(path, &[("topic", name)]));
     let actions = html! {
         @if !is_protected_topic(name) {

@@ -1,7 +1,7 @@
 //! Open transactions, and hanging ones: those that no coordinator will end (KIP-664).
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{AbortTransactionSpec, Client, OpenTransaction, is_overdue, text, transaction_partitions};
 use ottla_codec::messages::{
     ListTransactionsRequest, list_transactions_response::TransactionState as Listing,
@@ -96,7 +96,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 /// Returns a warning for each hanging transaction in these partitions.
-async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) -> Markup {
+async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) -> Html {
     // A single request narrows the search to the few partitions that have an old open transaction.
     let producers = if open_transactions.is_empty() {
         Ok(Vec::new())

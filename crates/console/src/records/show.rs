@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, PreEscaped, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use ottla_record_text::{as_text, json};
 use ottla_schema_format::tokens::{TokenKind, tokens};
 
@@ -26,8 +26,12 @@ impl Preview {
     }
 }
 
-impl Render for Preview {
-    fn render(&self) -> Markup {
+impl ToHtml for Preview {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(self.to_html());
+    }
+
+    fn to_html(&self) -> Html {
         let Some((bytes, is_truncated)) = &self.0 else { return html! { span.hint { "null" } } };
         let mut out = Printer::new(usize::MAX);
         match as_text(bytes, *is_truncated) {
@@ -41,14 +45,14 @@ impl Render for Preview {
                 return html! { code.hint { "0x" (digits.collect::<String>()) @if bytes.len() > PREVIEW_BINARY { "…" } } };
             }
         }
-        html! { code.data { (PreEscaped(out.html)) @if *is_truncated { "…" } } }
+        html! { code.data { (Html::from_already_escaped(out.html)) @if *is_truncated { "…" } } }
     }
 }
 
 /// A key, value or header, rendered for a record's page.
 pub(crate) struct RenderedBytes {
     pub format: &'static str,
-    pub content: Markup,
+    pub content: Html,
     pub is_truncated: bool,
 }
 
@@ -70,7 +74,11 @@ impl RenderedBytes {
             "JSON" => out.json(&String::from_utf8_lossy(bytes)),
             _ => out.text(&String::from_utf8_lossy(bytes)),
         }
-        Self { format, content: PreEscaped(out.html), is_truncated: is_long || out.is_truncated }
+        Self {
+            format,
+            content: Html::from_already_escaped(out.html),
+            is_truncated: is_long || out.is_truncated,
+        }
     }
 }
 
@@ -87,11 +95,13 @@ impl Printer {
     }
 
     fn text(&mut self, text: &str) {
+        let mut escaped = String::new();
         for c in text.chars() {
             if self.html.len() >= self.max_bytes {
                 return self.is_truncated = true;
             }
-            c.render_to(&mut self.html);
+            escaped = c.to_html_with_buffer(escaped).into_string();
+            self.html += &escaped;
         }
     }
 
@@ -141,7 +151,10 @@ mod tests {
         let text = r#"{"z" :1.10e400,"a\"[":[ ],"b":[1,{"c":"<\\"}]}"#;
         let shown = "{\n  <b>'z'</b>: <u>1.10e400</u>,\n  <b>'a\\'['</b>: [],\n  <b>'b'</b>: [\n    <u>1</u>,\n    \
                      {\n      <b>'c'</b>: <i>'&lt;\\\\'</i>\n    }\n  ]\n}";
-        assert_eq!(RenderedBytes::of(text.as_bytes(), "", 1000).content.0, shown.replace('\'', "&quot;"));
+        assert_eq!(
+            RenderedBytes::of(text.as_bytes(), "", 1000).content.into_string(),
+            shown.replace('\'', "&quot;")
+        );
         assert_eq!(
             ["]", "{} x", ""].map(|text| RenderedBytes::of(text.as_bytes(), "", 1000).format),
             ["text"; 3]
@@ -152,7 +165,7 @@ mod tests {
     fn keeps_its_room_when_markup_inflates() {
         for value in ["\"".repeat(900), "\0".repeat(900), "[".repeat(99_000) + &"]".repeat(99_000)] {
             let shown = RenderedBytes::of(value.as_bytes(), "", 1000);
-            assert!(shown.is_truncated && shown.content.0.len() < 1050);
+            assert!(shown.is_truncated && shown.content.into_string().len() < 1050);
         }
     }
 }

@@ -126,7 +126,7 @@ pub(crate) trait GroupTypeRules: GroupKind {
 }
 
 /// Member ids by partition.
-type Holders<K> = HashMap<<K as GroupKind>::Assignable, SmallVec<[Arc<str>; 1]>>;
+type Holders<K> = HashMap<<K as GroupKind>::Assignable, SmallVec<Arc<str>, 1>>;
 
 /// A modern group without its offsets. The maps are by member id.
 #[derive(Clone, Debug, Default)]

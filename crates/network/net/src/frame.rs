@@ -39,7 +39,7 @@ impl FramePart {
 
 /// A whole response, including its four-byte length prefix.
 #[derive(Clone, Debug, Default)]
-pub struct Frame(pub SmallVec<[FramePart; 2]>);
+pub struct Frame(pub SmallVec<FramePart, 2>);
 
 impl Frame {
     /// Returns the length in bytes, including the prefix.

@@ -59,7 +59,7 @@ pub(crate) struct Outbox {
     last: bool,
     has_dropped: bool,
     /// Resources that are released after the write.
-    held: SmallVec<[(OwnedSemaphorePermit, ResponseAccounting); 4]>,
+    held: SmallVec<(OwnedSemaphorePermit, ResponseAccounting), 4>,
 }
 
 impl Outbox {

@@ -192,7 +192,7 @@ impl Transport {
         loop {
             time_slice.yield_if_over().await;
             let written = {
-                let slices: SmallVec<[IoSlice<'_>; IOVECS]> = parts
+                let slices: SmallVec<IoSlice<'_>, IOVECS> = parts
                     .iter()
                     .filter_map(|part| match part {
                         FramePart::Bytes(bytes) if !bytes.is_empty() => Some(IoSlice::new(bytes)),

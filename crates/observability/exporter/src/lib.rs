@@ -80,7 +80,7 @@ use crate::liveness::BrokerLiveness;
 
 /// Number of rate updates between two rotations of the histograms, which makes quantiles cover the last 2.5
 /// to 5 minutes.
-const ROTATE_AFTER: u32 = 30;
+const ROTATE_AFTER: u64 = 30;
 
 /// Number of rate updates between two rotations of averages and maxima, which makes them cover the last 30 to
 /// 60 seconds, as in Kafka.
@@ -291,7 +291,7 @@ impl Exporter {
     }
 
     async fn update_rates(self: Arc<Self>) {
-        for update in 1_u32.. {
+        for update in 1..=u64::MAX {
             tokio::time::sleep(Rates::INTERVAL).await;
             self.busy.lock().update(busy_time().as_micros() as u64);
             if let Some(controller) = self.controller.get() {

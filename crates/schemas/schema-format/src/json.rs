@@ -114,7 +114,7 @@ pub fn members(text: &str) -> Result<Vec<(String, &str)>, serde_json::Error> {
         let error = serde_json::from_str::<HashMap<String, IgnoredAny>>(text).err();
         return Err(error.unwrap_or_else(|| serde::de::Error::custom("expected an object")));
     };
-    parts.chunks_exact(2).map(|pair| Ok((serde_json::from_str(pair[0])?, pair[1]))).collect()
+    parts.as_chunks().0.iter().map(|&[key, value]| Ok((serde_json::from_str(key)?, value))).collect()
 }
 
 /// Returns the unchanged text of each item, if the text is a valid array.

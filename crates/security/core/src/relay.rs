@@ -112,7 +112,7 @@ fn proof(fields: &[&[u8]], image: &Image, nodes: &[NodeId]) -> Bytes {
 }
 
 fn verify_proof(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
-    proof.chunks_exact(SIGNATURE_BYTES).take(MAX_SIGNATURES).any(|given| {
+    proof.as_chunks::<SIGNATURE_BYTES>().0.iter().take(MAX_SIGNATURES).any(|given| {
         let id = (&given[..4]).get_i32();
         signature(fields, image, id).is_some_and(|expected| expected.ct_eq(given).into())
     })

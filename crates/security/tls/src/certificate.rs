@@ -113,8 +113,7 @@ pub(crate) fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
         // Java reads this type as ISO 8859-1.
         Tag::TeletexString => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
         Tag::BmpString => {
-            let units: Vec<u16> =
-                bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
+            let units: Vec<u16> = bytes.as_chunks().0.iter().map(|&pair| u16::from_be_bytes(pair)).collect();
             String::from_utf16(&units).ok()
         }
         _ => None,

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_storage::MetaProperties;
 use ottla_types::show_id;
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, rngs::StdRng};
 
 use crate::{cli::MAX_NODES, storage_tool::random_id};
 
@@ -29,7 +29,7 @@ pub(super) struct ClusterDir {
 impl ClusterDir {
     /// Creates a directory below `TMPDIR` that only its owner can read. `program` is this binary.
     pub(super) fn temporary(program: &Path) -> Result<Self> {
-        let name = format!("ottla-dev-{:016x}", StdRng::from_os_rng().next_u64());
+        let name = format!("ottla-dev-{:016x}", rand::make_rng::<StdRng>().next_u64());
         let path = absolute(&std::env::temp_dir().join(name))?;
         // The process starts first, so that the directory never exists without it. Its own process group
         // protects it from signals to the supervisor's.
@@ -72,7 +72,7 @@ impl ClusterDir {
     /// Returns the id of the cluster in this directory, or a new one. A node reports unreadable files itself.
     pub(super) fn cluster_id(&self) -> String {
         let stored = (1..=MAX_NODES).find_map(|id| MetaProperties::read(&self.of_node(id)).ok().flatten());
-        stored.map_or_else(|| show_id(random_id(&mut StdRng::from_os_rng())), |meta| meta.cluster_id)
+        stored.map_or_else(|| show_id(random_id(&mut rand::make_rng::<StdRng>())), |meta| meta.cluster_id)
     }
 
     /// Returns a descriptor that postpones the removal while a node holds it.

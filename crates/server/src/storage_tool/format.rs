@@ -14,7 +14,7 @@ use ottla_metadata::{MetadataEntry, feature, records};
 use ottla_raft::{Membership, Voter, VoterEndpoint, checkpoint, write_bootstrap};
 use ottla_tools::{parse_feature, parse_release};
 use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};
-use rand::RngCore;
+use rand::Rng;
 use uuid::Uuid;
 
 use super::{
@@ -41,7 +41,7 @@ struct FormatPlan {
 pub(super) fn run(
     args: &FormatArgs,
     config: &BrokerConfig,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
     outcome: &mut CommandOutput,
 ) -> Result<(), String> {
     let release = release(args)?;
@@ -90,7 +90,7 @@ fn format(
     args: &FormatArgs,
     config: &BrokerConfig,
     plan: &FormatPlan,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
     outcome: &mut CommandOutput,
 ) -> Result<(), String> {
     let mut dirs = Vec::new();
@@ -227,7 +227,7 @@ fn check_kraft_version(args: &FormatArgs) -> Result<(), String> {
 fn users(
     args: &FormatArgs,
     release: Release,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Vec<UserScramCredentialRecord>, String> {
     let Release { level, name, .. } = MIN_RELEASE_FOR_SCRAM;
     if !args.scram.is_empty() && release.level < level {
@@ -240,7 +240,7 @@ fn users(
 pub(super) fn quorum(
     initial_quorum: &InitialQuorum,
     config: &BrokerConfig,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
     // A dynamic quorum has `kraft.version` 1.

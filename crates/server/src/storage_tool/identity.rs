@@ -8,7 +8,7 @@ use std::{
 
 use ottla_config::BrokerConfig;
 use ottla_storage::{MetaProperties, check_format};
-use rand::RngCore;
+use rand::Rng;
 use uuid::Uuid;
 
 use super::{directories, random_id, show_id};
@@ -37,7 +37,7 @@ pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
     cluster_id: Option<&str>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Vec<String>, String> {
     let ExaminedDirs { dirs, metas, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));

@@ -29,7 +29,7 @@ use ottla_storage::{DirOptions, LogDir};
 use ottla_tiered_core::owner::restore_test_id;
 use ottla_tools::print;
 use ottla_types::{Clock, Millis, TopicId};
-use rand::RngCore;
+use rand::Rng;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
@@ -47,7 +47,7 @@ pub fn run(
     args: &RestoreArgs,
     environment: &[(String, String)],
     clock: &Arc<dyn Clock>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> ExitCode {
     let loaded = load_config(args.config.as_deref(), environment, &[]);
     match loaded.and_then(|loaded| restore(args, &loaded.broker, clock, rng)) {
@@ -61,7 +61,7 @@ fn restore(
     args: &RestoreArgs,
     config: &BrokerConfig,
     clock: &Arc<dyn Clock>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<String, String> {
     // A dry run creates no node, so it needs no quorum.
     let quorum = (!args.dry_run).then(|| quorum(config, rng)).transpose()?;
@@ -121,7 +121,7 @@ fn restore(
 }
 
 /// Returns the id of the metadata directory, and a quorum in which this node is the only voter.
-fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Membership), String> {
+fn quorum(config: &BrokerConfig, rng: &mut dyn Rng) -> Result<(Uuid, Membership), String> {
     if !(config.is_broker && config.is_controller) {
         return Err("the first node needs both roles. Set process.roles=broker,controller".into());
     }

@@ -9,14 +9,14 @@ use ottla_security_core::sasl::{
     Random,
     scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS, random_text},
 };
-use rand::RngCore;
+use rand::Rng;
 
 /// Parses a credential, such as `SCRAM-SHA-256=[name=alice,password=secret]`. `iterations`, `salt` and
 /// `saltedpassword` are optional.
 ///
 /// # Errors
 /// Kafka's message.
-pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramCredentialRecord, String> {
+pub(super) fn credential(text: &str, rng: &mut dyn Rng) -> Result<UserScramCredentialRecord, String> {
     let text = text.trim();
     let (name, options) = text
         .split_once('=')
@@ -60,13 +60,13 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
 
 /// Returns the credential of a user that Bitnami's environment variables define. The user's mechanism must be
 /// a SCRAM mechanism.
-pub(crate) fn credential_of(user: &PasswordCredentials, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
+pub(crate) fn credential_of(user: &PasswordCredentials, rng: &mut dyn Rng) -> UserScramCredentialRecord {
     let hash = if user.mechanism == SaslMechanism::ScramSha256 { Hash::Sha256 } else { Hash::Sha512 };
     let salt = random_salt(rng);
     Credential::of_password(hash, &user.password.0, &salt, MIN_ITERATIONS).record(hash, &user.username)
 }
 
-fn random_salt(rng: &mut dyn RngCore) -> Vec<u8> {
+fn random_salt(rng: &mut dyn Rng) -> Vec<u8> {
     let mut random = Random::default();
     rng.fill_bytes(&mut random);
     random_text(&random).into_bytes()

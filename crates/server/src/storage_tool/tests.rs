@@ -23,7 +23,7 @@ fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
     cluster_id: Option<&str>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Identity, String> {
     let formatted = identity::ensure_formatted(config, format_all, cluster_id, rng)?;
     let read = |dir: &str| identity::read_one(dir).unwrap().unwrap();

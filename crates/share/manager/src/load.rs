@@ -144,7 +144,7 @@ impl Deliveries {
     /// Returns false if the limit is already exceeded.
     fn reserve_excess(&self, bytes: usize) -> bool {
         let add = |excess| (excess <= self.half_of_memory).then_some(excess + bytes);
-        self.excess_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.excess_bytes.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     /// Logs a failed load. Any client can name a group that has no state, so the warning is limited to one

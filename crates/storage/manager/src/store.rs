@@ -29,7 +29,7 @@ use std::{
     },
 };
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
     IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
@@ -96,7 +96,7 @@ pub struct Store {
 
 struct Inner {
     /// `None` if the store could not be opened again after the disk was full.
-    db: RwLock<Option<DB>>,
+    db: RecursiveRwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
     /// The write-ahead logs whose directory entries are synced. `None` after a failed sync. Locked during
@@ -127,7 +127,7 @@ impl Store {
         let db = open_database(path, options, is_space_low)
             .map_err(|source| StorageError::Store { path: path.to_path_buf(), source })?;
         let inner = Inner {
-            db: RwLock::new(Some(db)),
+            db: RecursiveRwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
             synced_logs: Mutex::new(Some(Vec::new())),
             compactions_disabled: AtomicBool::new(is_space_low),
@@ -253,7 +253,7 @@ impl Store {
 
     /// Waits for the end of RocksDB's background work. Call it before the process ends.
     pub fn quiesce(&self) {
-        if let Some(db) = &*self.inner.db.read_recursive() {
+        if let Some(db) = &*self.inner.db.read() {
             db.cancel_all_background_work(true);
         }
     }
@@ -266,7 +266,7 @@ impl Store {
 
     fn with_db<T>(&self, f: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, StorageError> {
         // The lock is recursive because the visitor of `scan` may read the store, too.
-        match &*self.inner.db.read_recursive() {
+        match &*self.inner.db.read() {
             Some(db) => f(db).map_err(|e| self.handle_error(e)),
             None => Err(self.disk_full()),
         }
@@ -415,7 +415,7 @@ impl Changes<'_> {
     }
 
     fn add(&mut self, family: Family, change: impl FnOnce(&mut WriteBatch, &ColumnFamily)) {
-        match &*self.store.inner.db.read_recursive() {
+        match &*self.store.inner.db.read() {
             Some(db) => change(&mut self.batch, column(db, family)),
             None => self.incomplete = true,
         }

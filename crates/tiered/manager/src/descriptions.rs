@@ -40,7 +40,6 @@ const PAUSE_MS: i64 = 500;
 ///
 /// # Errors
 /// If the store fails, or the description has a newer format.
-#[must_use]
 pub fn read(
     bucket: &Bucket,
     id: TopicId,

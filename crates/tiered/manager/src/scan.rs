@@ -28,7 +28,6 @@ type BucketFuture<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
 ///
 /// # Errors
 /// If the store fails.
-#[must_use]
 pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> BucketFuture<'a, Vec<i32>> {
     let directory = topic_prefix(bucket.prefix(), topic, id);
     Box::pin(async move {
@@ -42,7 +41,6 @@ pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> BucketFut
 ///
 /// # Errors
 /// If the store fails.
-#[must_use]
 pub fn list<'a>(
     bucket: &'a Bucket,
     topic: &str,
@@ -66,7 +64,6 @@ pub fn list<'a>(
 ///
 /// # Errors
 /// If the store fails, or a manifest has a newer format.
-#[must_use]
 pub fn read<'a>(
     bucket: &'a Bucket,
     chosen: &'a [SegmentObjects],
@@ -102,7 +99,6 @@ pub fn read<'a>(
 ///
 /// # Errors
 /// If the store fails, or the last segment was deleted after the listing.
-#[must_use]
 pub fn recover_log(
     bucket: &Bucket,
     mut segments: Vec<RemoteSegment>,

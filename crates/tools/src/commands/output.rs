@@ -91,7 +91,7 @@ impl Output {
 /// replaced, because clients choose many of the names that tables show.
 pub(super) fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_preset(NOTHING).set_header(headings);
+    table.load_style(NOTHING).set_header(headings);
     for row in rows {
         table.add_row(row.iter().map(|cell| cell.replace(char::is_control, "?")));
     }

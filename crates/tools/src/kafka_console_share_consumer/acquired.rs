@@ -81,7 +81,8 @@ impl Acknowledgements {
             };
             let limit = ottla_records::DEFAULT_RECORD_LIMIT;
             // Read all offsets, and do not filter out aborted transactions (`&[]`, `false`).
-            read_records(partition.records.clone(), &[], false, limit, &mut (0..i64::MAX), &mut decide)
+            let records = partition.records.clone().unwrap_or_default();
+            read_records(records, &[], false, limit, &mut (0..i64::MAX), &mut decide)
                 .map_err(|reason| Error::Corrupt { at: at.clone(), reason })?;
             decided?;
             self.add_gaps(at.partition, &mut undecided, i64::MAX);
@@ -143,7 +144,7 @@ mod tests {
                 .with_last_offset(last)
                 .with_delivery_count(count)
         });
-        let partition = PartitionData::default().with_records(bytes.into());
+        let partition = PartitionData::default().with_records(Some(bytes.into()));
         [(TopicPartition::new("t", 5), partition.with_acquired_records(acquired.to_vec()))]
     }
 

@@ -10,7 +10,7 @@
 //! - A record that the group has given up on *waits for a dead letter* until its entry in the group's dead
 //!   letter topic is written.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_report::SharePartitionReport;
 use ottla_types::TopicPartition;
 
@@ -23,7 +23,7 @@ use crate::{
 
 /// Returns the record counts of a share group, the key that holds back the most records, and a link to its
 /// dead letters.
-pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
+pub(super) async fn show(request: &Request, details: &GroupDetails) -> Html {
     let loaded = details.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
     let share_partitions: Vec<&SharePartitionReport> = loaded.collect();
     let sum = |of: fn(&SharePartitionReport) -> i64| {
@@ -53,7 +53,7 @@ async fn blocking_key(
     request: &Request,
     details: &GroupDetails,
     share_partitions: &[&SharePartitionReport],
-) -> Option<Markup> {
+) -> Option<Html> {
     let blocked = share_partitions.iter().filter_map(|it| Some((it, it.blocking_key?)));
     let (SharePartitionReport { topic, partition, .. }, record) =
         blocked.max_by_key(|(_, it)| (it.has_failed, it.waiting))?;

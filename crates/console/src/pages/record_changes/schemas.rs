@@ -10,7 +10,7 @@
 //! 3. [`InitialValues::encode`] encodes the submitted JSON with the selected schema, and identifies the
 //!    schema as a serializer would: by an id before the payload, or by a GUID in a record header.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_record_text::{KeyOrValue, OwnedRecord, json::indented};
 use ottla_records::RecordView;
 use ottla_schema_format::envelope::{SchemaId, encode_prefix, parse_guid};
@@ -95,7 +95,7 @@ impl InitialValues {
     }
 
     /// Returns the inputs for the schema.
-    pub(super) fn inputs(&self, request: &Request, part: KeyOrValue) -> Markup {
+    pub(super) fn inputs(&self, request: &Request, part: KeyOrValue) -> Html {
         let sent = SchemaSelection::from_request(request, part);
         let SchemaSelection { subject, version, message, is_in_header } =
             sent.as_ref().unwrap_or(&self.selection);

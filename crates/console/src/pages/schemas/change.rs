@@ -1,7 +1,7 @@
 //! Checks a schema for compatibility with its subject, and then registers it.
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_registry_client::{CompatibilityResult, MAX_MESSAGE, SchemaDefinition, Version, versions_path};
 
 use super::{
@@ -62,7 +62,7 @@ impl Form {
         Ok(SchemaDefinition { format: Some(self.format.clone()), text: self.text.clone(), references })
     }
 
-    fn inputs(&self) -> Markup {
+    fn inputs(&self) -> Html {
         html! {
             (html::field("Subject", "subject", &self.subject, "Such as orders-value, or :.team:orders-value in a context."))
             label.field { span { "Format" } select name="format" {
@@ -78,7 +78,7 @@ impl Form {
     }
 
     /// Returns the button that registers exactly these values.
-    fn offer(&self, request: &Request) -> Markup {
+    fn offer(&self, request: &Request) -> Html {
         let values = [
             ("token", &request.token),
             ("subject", &self.subject),
@@ -144,7 +144,7 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
 }
 
 /// Runs the compatibility check, and renders its result with the diff against the latest version.
-async fn check_compatibility(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
+async fn check_compatibility(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Html> {
     let subject = registry.authorize_subject(&form.subject).await?;
     let draft = form.draft()?;
     let latest = latest(registry, &subject).await?;

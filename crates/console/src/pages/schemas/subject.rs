@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_record_text::json::indented;
 use ottla_registry_client::{Reference, SchemaDefinition, Version};
 
@@ -39,7 +39,7 @@ pub(super) fn pretty(schema: &SchemaDefinition) -> String {
 }
 
 /// Returns the difference between the formats, the references and the texts of two schemas.
-pub(super) fn difference(old: &SchemaDefinition, new: &SchemaDefinition) -> Markup {
+pub(super) fn difference(old: &SchemaDefinition, new: &SchemaDefinition) -> Html {
     let texts = [old, new].map(pretty);
     let is_truncated = texts.iter().any(|text| text.len() > MAX_TEXT);
     let lines = |schema: &SchemaDefinition, text: &str| {
@@ -101,7 +101,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the form that selects the version to show and the version to compare it with.
-fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
+fn choices(request: &Request, numbers: &[i32], shown: i32) -> Html {
     let select = |label: &str, name: &str, first: Option<&str>, chosen: Option<i32>| {
         let offered = &numbers[numbers.len().saturating_sub(MAX_OFFERED)..];
         let other = chosen.filter(|number| !offered.contains(number));
@@ -122,7 +122,7 @@ fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
     }
 }
 
-fn version(Version { at, schema, contract }: &Version) -> Markup {
+fn version(Version { at, schema, contract }: &Version) -> Html {
     let RenderedBytes { content, is_truncated, .. } =
         RenderedBytes::of(schema.text.as_bytes(), "", MAX_TEXT_BYTES);
     let references = html! {

@@ -1,6 +1,6 @@
 //! Describes how the brokers validate a topic's records, and how many were invalid.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ottla_client::{ConfigScope, Resource};
 use ottla_config::{FieldValidation, Overrides};
 use ottla_report::section;
@@ -21,7 +21,7 @@ const REASONS: [&str; InvalidReason::NAMES.len()] = [
 ];
 
 /// Returns what is checked and, if anything is, the numbers of invalid records.
-pub(super) async fn describe(request: &Request, topic: &str) -> Result<Markup> {
+pub(super) async fn describe(request: &Request, topic: &str) -> Result<Html> {
     let configs = request.client().configs(&[Resource::new(ConfigScope::Topic, topic)], false).await?;
     let entries = configs.iter().flat_map(|config| config.explicit_entries());
     let overrides: Overrides =
@@ -47,7 +47,7 @@ pub(super) async fn describe(request: &Request, topic: &str) -> Result<Markup> {
 }
 
 /// Sums the brokers' counters, which only their metrics contain.
-async fn invalid_records(request: &Request, topic: &str) -> Result<Markup> {
+async fn invalid_records(request: &Request, topic: &str) -> Result<Html> {
     let reports = cluster::reports(request.client(), section::METRICS, None).await?;
     if reports.denies(section::METRICS) {
         return Ok(

@@ -189,7 +189,8 @@ impl Runner {
         let wants: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let unknown_tagged_fields = reports.into_iter().chain(reach).collect();
         Ok(Command::BrokerHeartbeat(
-            BrokerHeartbeatRequest { unknown_tagged_fields, ..Default::default() }
+            BrokerHeartbeatRequest::default()
+                .with_unknown_tagged_fields(unknown_tagged_fields)
                 .with_broker_id(BrokerId(id))
                 .with_broker_epoch(epoch)
                 .with_current_metadata_offset(offset)

@@ -107,7 +107,8 @@ remote! {
 remote! {
     Write: WriteShareGroupStateRequest => WriteShareGroupStateResponse, write::WriteStateData;
     versions 0..=1, lanes 8;
-    request |it, entry| write::PartitionData { unknown_tagged_fields: it.write.history.to_fields(), ..entry }
+    request |it, entry| entry
+        .with_unknown_tagged_fields(it.write.history.to_fields())
         .with_state_epoch(it.write.state_epoch)
         .with_leader_epoch(it.write.leader_epoch)
         .with_start_offset(it.write.start)

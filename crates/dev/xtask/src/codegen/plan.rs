@@ -8,22 +8,6 @@ use super::output::Output;
 use super::schema::{Message, Schemas};
 use super::{errors, records, shapes, structs, tables};
 
-/// Messages whose newest version is missing in kafka-protocol 0.18. Request and response are listed
-/// separately.
-const MESSAGES: &str = "
-    AddRaftVoterRequest AddRaftVoterResponse ApiVersionsRequest ApiVersionsResponse BrokerHeartbeatRequest
-    BrokerHeartbeatResponse DeleteGroupsRequest DeleteGroupsResponse DescribeLogDirsRequest
-    DescribeLogDirsResponse DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse
-    InitProducerIdRequest ListOffsetsRequest ListOffsetsResponse OffsetCommitRequest OffsetFetchRequest
-    ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse ShareAcknowledgeRequest
-    ShareAcknowledgeResponse ShareFetchRequest ShareFetchResponse StreamsGroupDescribeRequest
-    StreamsGroupDescribeResponse StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse
-    StreamsGroupTopologyDescriptionUpdateRequest StreamsGroupTopologyDescriptionUpdateResponse
-    TxnOffsetCommitRequest TxnOffsetCommitResponse UnregisterControllerRequest
-    UnregisterControllerResponse WriteShareGroupStateRequest WriteShareGroupStateResponse
-    WriteTxnMarkersRequest WriteTxnMarkersResponse
-";
-
 /// Records of control batches, and the data of the files next to a log.
 const CONTROL: &str = "
     ControlRecordTypeSchema EndTxnMarker KRaftVersionRecord LeaderChangeMessage SnapshotFooterRecord
@@ -52,15 +36,6 @@ const SHARE: &str = "ShareSnapshot ShareUpdate";
 
 /// Generates all files.
 pub(crate) fn generate(schemas: &Schemas, out: &mut Output) -> Result<()> {
-    let messages = schemas.list(MESSAGES)?;
-    group(
-        out,
-        "messages",
-        "Requests and responses whose newest version kafka-protocol does not have.",
-        &messages,
-        "",
-    )?;
-
     let metadata: Vec<_> = schemas.of_kind("metadata")?.into_values().collect();
     let all = records::metadata(&metadata)?;
     group(out, "metadata", "The records of the metadata log.", &metadata, &all)?;
@@ -87,7 +62,7 @@ pub(crate) fn generate(schemas: &Schemas, out: &mut Output) -> Result<()> {
     shapes::generate(&requests, &responses, out)?;
     lists(schemas, &requests, out)?;
     let mut modules = String::from("pub(crate) mod api_table;\nmod errors;\npub(crate) mod lists;\n");
-    for module in "control files messages metadata offsets remote shapes share transactions".split(' ') {
+    for module in "control files metadata offsets remote shapes share transactions".split(' ') {
         writeln!(modules, "pub(crate) mod {module};")?;
     }
     out.file("mod.rs", "Modules that `xtask` generates.", &modules);
@@ -152,9 +127,7 @@ fn coordinator(schemas: &Schemas, out: &mut Output, module: &str, topic: &str, n
 /// Generates a module per message below `module`, and a `module/mod.rs` that re-exports them. `more` is
 /// appended to that file.
 fn group(out: &mut Output, module: &str, about: &str, messages: &[&Message], more: &str) -> Result<()> {
-    // Named modules and types take precedence over those of the glob import.
-    let glob = if module == "messages" { "pub use kafka_protocol::messages::*;\n\n" } else { "" };
     let modules = structs::modules(out, module, messages)?;
-    out.file(format!("{module}/mod.rs"), about, &format!("{glob}{modules}{more}"));
+    out.file(format!("{module}/mod.rs"), about, &format!("{modules}{more}"));
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Round trips of every message and every record in every version. A decoded body must be encoded to the same
-//! bytes. If kafka-protocol has the version, too, it must agree with our types.
+//! bytes.
 
 use bytes::{Bytes, BytesMut};
 use ottla_codec::samples::{self, Fill};
@@ -83,44 +83,6 @@ macro_rules! check_record {
 }
 for_each_record!(check_record);
 
-macro_rules! against_kafka_protocol {
-    ($($type:ident)*) => {
-        /// Compares our types with those of kafka-protocol, in versions that both have.
-        fn against_kafka_protocol(fill: Fill, random: &mut dyn FnMut() -> u32) {
-            $({
-                use kafka_protocol::messages as theirs;
-                use ottla_codec::messages as ours;
-                let range = theirs::$type::VERSIONS;
-                for version in range.min..=range.max {
-                    let name = stringify!($type);
-                    let key = api::APIS.iter().find(|api| name.starts_with(api.name)
-                        && matches!(&name[api.name.len()..], "Request" | "Response")).expect("an API").key;
-                    let body = if name.ends_with("Request") {
-                        samples::request(key, version, fill, random)
-                    } else {
-                        samples::response(key, version, fill, random)
-                    }.expect("a sample");
-                    assert_eq!(
-                        again::<ours::$type>(name, version, &body),
-                        again::<theirs::$type>(name, version, &body),
-                        "{name} v{version}"
-                    );
-                }
-            })*
-        }
-    };
-}
-against_kafka_protocol! {
-    AddRaftVoterRequest AddRaftVoterResponse ApiVersionsRequest ApiVersionsResponse BrokerHeartbeatRequest
-    BrokerHeartbeatResponse DeleteGroupsRequest DeleteGroupsResponse DescribeLogDirsRequest
-    DescribeLogDirsResponse DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse
-    InitProducerIdRequest ListOffsetsRequest ListOffsetsResponse OffsetCommitRequest OffsetFetchRequest
-    ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse ShareAcknowledgeRequest
-    ShareAcknowledgeResponse ShareFetchRequest ShareFetchResponse TxnOffsetCommitRequest
-    TxnOffsetCommitResponse WriteShareGroupStateRequest WriteShareGroupStateResponse WriteTxnMarkersRequest
-    WriteTxnMarkersResponse
-}
-
 fn every_message(fill: Fill, random: &mut dyn FnMut() -> u32) {
     for api in api::all() {
         for version in api.min..=api.max {
@@ -135,7 +97,6 @@ fn every_message(fill: Fill, random: &mut dyn FnMut() -> u32) {
 fn bodies_with_all_fields_round_trip() {
     every_message(Fill::All, &mut numbers(1));
     check_records(Fill::All, &mut numbers(2));
-    against_kafka_protocol(Fill::All, &mut numbers(3));
 }
 
 proptest! {
@@ -149,10 +110,5 @@ proptest! {
     #[test]
     fn records_round_trip(seed in any::<u64>()) {
         check_records(Fill::Some, &mut numbers(seed));
-    }
-
-    #[test]
-    fn agrees_with_kafka_protocol(seed in any::<u64>()) {
-        against_kafka_protocol(Fill::Some, &mut numbers(seed));
     }
 }

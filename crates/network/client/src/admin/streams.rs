@@ -9,7 +9,7 @@ use super::{groups::group_not_found, text};
 use crate::{Client, Destination, Error};
 
 /// A Streams group.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
     /// Group id, which is the `application.id`.
     pub id: String,

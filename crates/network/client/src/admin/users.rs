@@ -26,7 +26,7 @@ pub fn scram_credential(
     random: &mut dyn FnMut() -> u64,
 ) -> ScramCredentialUpsertion {
     let mut bytes = Random::default();
-    bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
+    bytes.as_chunks_mut().0.fill_with(|| random().to_le_bytes());
     let salt = random_text(&bytes).into_bytes();
     ScramCredentialUpsertion::default()
         .with_name(text(user))

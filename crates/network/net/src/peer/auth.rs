@@ -137,7 +137,7 @@ impl SaslAuthenticator {
     fn random(&self) -> Random {
         let mut bytes = Random::default();
         let mut random = self.random.lock();
-        bytes.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&random().to_le_bytes()));
+        bytes.as_chunks_mut().0.fill_with(|| random().to_le_bytes());
         bytes
     }
 }

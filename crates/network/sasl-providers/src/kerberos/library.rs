@@ -166,6 +166,8 @@ impl Library {
         }
         let file = ottla_os::KERBEROS_LIBRARY.ok_or(UNSUPPORTED)?;
         let explain = |error: libloading::Error| {
+            // Only the source has the message of the system's loader.
+            let error = std::error::Error::source(&error).unwrap_or(&error);
             format!(
                 "GSSAPI needs the system's Kerberos library, which cannot be loaded: {error}. Install the package \
                  libgssapi-krb5-2 (Debian, Ubuntu) or krb5-libs (Fedora, Red Hat)"

@@ -7,7 +7,6 @@ pub(crate) mod control;
 mod errors;
 pub(crate) mod files;
 pub(crate) mod lists;
-pub(crate) mod messages;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod remote;

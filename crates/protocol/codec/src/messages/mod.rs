@@ -1,10 +1,8 @@
-//! The request and response types of every API, with the names of kafka-protocol.
+//! The request and response types of every API.
 //!
-//! Most types come from kafka-protocol. If kafka-protocol lacks the newest version of a message, our own
-//! generated type replaces it here. Generated types follow the same conventions and implement the same
-//! traits, so handlers see no difference. The types of Ottla's private APIs are generated in the same way.
+//! Those of Kafka's APIs come from kafka-protocol. The types of Ottla's private APIs are generated with the
+//! same conventions and traits, so handlers see no difference.
 
-pub use crate::{
-    generated::messages::*,
-    private::{generated::messages::*, schemas_action::SchemasAction, secret::SecretBytes},
-};
+pub use kafka_protocol::messages::*;
+
+pub use crate::private::{generated::messages::*, schemas_action::SchemasAction, secret::SecretBytes};

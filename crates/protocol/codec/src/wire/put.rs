@@ -150,7 +150,6 @@ macro_rules! elements {
 }
 
 elements! {
-    put_i8: i8 = i8;
     put_i16: i16 = i16;
     put_i32: i32 = i32;
     put_uuid: Uuid = uuid;

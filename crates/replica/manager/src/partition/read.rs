@@ -74,7 +74,7 @@ pub struct ReadResult {
     /// Offsets at the time of the read. Valid even after an error.
     pub view: PartitionView,
     /// Whole batches.
-    pub records: SmallVec<[FramePart; 2]>,
+    pub records: SmallVec<FramePart, 2>,
     /// Size of `records` in bytes.
     pub bytes: usize,
     /// All of `records` are before this offset. 0 without records.

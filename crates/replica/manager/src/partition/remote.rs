@@ -110,7 +110,7 @@ pub struct RemoteRead {
 #[derive(Clone, Debug, Default)]
 pub struct RemoteRecords {
     /// Runs of whole batches, in order.
-    pub parts: SmallVec<[Bytes; 2]>,
+    pub parts: SmallVec<Bytes, 2>,
     /// All records in `parts` are before this offset. If `parts` is empty, this is the end of the requested
     /// range if the remote segments have no record in it, as after compaction, and 0 otherwise.
     pub end: Offset,

@@ -70,7 +70,7 @@ pub(crate) struct PartitionReply {
     /// Aborted transactions; `None` unless the client reads with read_committed.
     pub(crate) aborted: Option<Vec<AbortedTransaction>>,
     /// Records in whole batches.
-    pub(crate) records: SmallVec<[FramePart; 2]>,
+    pub(crate) records: SmallVec<FramePart, 2>,
 }
 
 impl FetchReply {

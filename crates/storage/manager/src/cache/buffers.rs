@@ -32,7 +32,7 @@ pub(crate) struct BufferGuard {
 /// Owns the last slice of a read, together with the guards of all buffers of that read.
 struct GuardedBytes {
     last: Bytes,
-    _buffers: SmallVec<[Arc<BufferGuard>; 4]>,
+    _buffers: SmallVec<Arc<BufferGuard>, 4>,
 }
 
 impl BufferAccounting {

@@ -76,7 +76,7 @@ impl ReadAheadBudget {
         };
         let add = |used| Some(used + granted(used)?);
         // Both outcomes carry the previous usage, from which the size of the lease is computed again below.
-        let (Ok(used) | Err(used)) = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let (Ok(used) | Err(used)) = self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         if used.saturating_add(wanted) > self.limit {
             *self.scarce_until.lock() = now + SCARCE_FOR;
         }

@@ -66,7 +66,7 @@ impl TailBatch {
 
 /// The batches of one append, prepared before the log's lock is taken.
 pub(crate) struct PreparedBatches {
-    pub(crate) batches: SmallVec<[TailBatch; 2]>,
+    pub(crate) batches: SmallVec<TailBatch, 2>,
     /// Memory that these batches use in bytes, excluding pinned network buffers.
     own_bytes: usize,
 }

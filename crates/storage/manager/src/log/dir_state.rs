@@ -229,7 +229,7 @@ impl<L> DirState<L> {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }
         // The chunks of the active index, the sealed indexes, and the aborted transactions.
-        for family in [b'a', b's', b'z'] {
+        for family in *b"asz" {
             let (from, to) = names::key_range(family, partition);
             changes.delete_range(Family::Index, &from, &to);
         }

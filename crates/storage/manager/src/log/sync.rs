@@ -80,7 +80,7 @@ impl LogReader {
                 return Ok(state.recovery_point);
             }
             let from = state.segment_of(state.recovery_point);
-            let handles: SmallVec<[Arc<SegmentHandle>; 2]> = state.segments[from..]
+            let handles: SmallVec<Arc<SegmentHandle>, 2> = state.segments[from..]
                 .iter()
                 .filter(|segment| segment.size > 0)
                 .map(|segment| Arc::clone(&segment.handle))

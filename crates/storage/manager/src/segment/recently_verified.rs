@@ -12,7 +12,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Maximum number of verified ranges that a segment remembers. Beyond it, the oldest is forgotten.
 const RANGES: usize = 32;
@@ -21,7 +21,7 @@ const RANGES: usize = 32;
 #[derive(Debug)]
 pub(crate) struct RecentRanges {
     since: Duration,
-    ranges: SmallVec<[Range<u64>; 2]>,
+    ranges: SmallVec<Range<u64>, 2>,
     /// Time and segment size at which the next period begins. Periods overlap by half, so that bytes written
     /// at the end of a period do not expire immediately.
     next: Option<(Duration, u64)>,
@@ -31,7 +31,7 @@ impl RecentRanges {
     /// Begins a period for a segment of `size` bytes. All later bytes count as recent, because they will be
     /// written during the period.
     pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
-        Box::new(Self { since, ranges: smallvec![size..u64::MAX], next: None })
+        Box::new(Self { since, ranges: SmallVec::from_iter(std::iter::once(size..u64::MAX)), next: None })
     }
 
     /// Forgets the bytes that are older than `interval`. The segment has `size` bytes at `now`. Written bytes
@@ -40,7 +40,7 @@ impl RecentRanges {
         let is_young = |since: Duration| now.saturating_sub(since) < interval;
         if !is_young(self.since) {
             let (since, size) = self.next.filter(|(since, _)| is_young(*since)).unwrap_or((now, size));
-            *self = Self { since, ranges: smallvec![size..u64::MAX], next: None };
+            *self = Self { since, ranges: SmallVec::from_iter(std::iter::once(size..u64::MAX)), next: None };
         }
         if now.saturating_sub(self.since) >= interval / 2 {
             self.next.get_or_insert((now, size));

@@ -16,7 +16,7 @@ pub(crate) const PAGE: u64 = 4096;
 
 /// Writes the batches one after the other, beginning at `position`.
 pub(crate) fn write_batches(file: &File, mut position: u64, batches: &[StampedBatch]) -> io::Result<()> {
-    let mut slices: SmallVec<[IoSlice<'_>; 16]> = SmallVec::new();
+    let mut slices: SmallVec<IoSlice<'_>, 16> = SmallVec::new();
     for batch in batches {
         slices.push(IoSlice::new(&batch.head));
         slices.push(IoSlice::new(&batch.payload));

@@ -109,7 +109,7 @@ pub(crate) enum InvalidLeaderBatch {
 }
 
 /// Parsed batches, each with the transaction's outcome if it is a marker.
-type Batches = SmallVec<[(StampedBatch, BatchInfo, Option<TransactionEnd>); 4]>;
+type Batches = SmallVec<(StampedBatch, BatchInfo, Option<TransactionEnd>), 4>;
 
 /// Reads the batches from a leader of `epoch`. Stops at a batch of a later epoch, because this broker does
 /// not know the leader of that epoch yet.
@@ -311,8 +311,7 @@ impl Replica {
         if !self.location().dir.space().accepts_internal_appends() {
             return Err(FollowError::DiskFull);
         }
-        let stamped: SmallVec<[StampedBatch; 4]> =
-            parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
+        let stamped: SmallVec<StampedBatch, 4> = parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
         let dir = &self.location().dir;
         let write =
             |log: &mut Log| dir.activity.run_write(|| log.append_pinned(&stamped, &fetched.frame.pin(dir)));

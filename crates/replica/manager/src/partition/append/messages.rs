@@ -42,7 +42,7 @@ impl AppendOptions<'_> {
 pub struct FrameRef {
     bytes: usize,
     /// One pin for each log directory that caches records of the buffer, with the directory's number.
-    pins: Mutex<SmallVec<[(usize, BufferPin); 1]>>,
+    pins: Mutex<SmallVec<(usize, BufferPin), 1>>,
 }
 
 impl FrameRef {

@@ -6,7 +6,7 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::FetchPosition;
 use ottla_storage_core::AbortedBatches;
 use ottla_types::{ErrorCode, Offset};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::{FetchIsolation, ReadRequest, ReadResult, Replica};
 
@@ -16,7 +16,7 @@ pub struct LogBatch {
     /// The header.
     pub header: BatchHeader,
     /// All bytes, in memory or in a file.
-    pub parts: SmallVec<[FramePart; 2]>,
+    pub parts: SmallVec<FramePart, 2>,
     /// True if the reader has `read_committed`, and the records belong to an aborted transaction.
     pub is_aborted: bool,
 }
@@ -61,7 +61,7 @@ impl Replica {
                         let part =
                             FramePart::File { file: file.clone(), offset: at, len: header.size_in_bytes() };
                         at += part.len() as u64;
-                        batches.push(LogBatch { header, parts: smallvec![part], is_aborted: false });
+                        batches.push(LogBatch { header, parts: SmallVec::from([part]), is_aborted: false });
                     }
                 }
             }

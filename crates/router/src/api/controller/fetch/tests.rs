@@ -236,7 +236,7 @@ impl MetadataLogView for Changing {
         &self,
         from: Offset,
         max_bytes: usize,
-    ) -> std::io::Result<smallvec::SmallVec<[ottla_net::FramePart; 2]>> {
+    ) -> std::io::Result<smallvec::SmallVec<ottla_net::FramePart, 2>> {
         self.0.read(from, max_bytes)
     }
 

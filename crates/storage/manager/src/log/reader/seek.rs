@@ -299,7 +299,7 @@ impl LogReader {
 /// Returns the bytes of cached batches. Among many batches, each run of small ones becomes one part.
 fn chunks_of_cached_batches<'a>(
     batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone,
-) -> SmallVec<[SliceChunk; 2]> {
+) -> SmallVec<SliceChunk, 2> {
     let are_many = batches.len() > UNJOINED_BATCHES;
     let is_joined = |batch: &&TailBatch| are_many && batch.len() <= JOINED_MAX;
     let mut run = BytesMut::with_capacity(batches.clone().filter(is_joined).map(TailBatch::len).sum());

@@ -50,7 +50,7 @@ impl SliceChunk {
 #[derive(Clone, Debug, Default)]
 pub struct LogSlice {
     /// The batches' bytes, to be sent one after the other.
-    pub parts: SmallVec<[SliceChunk; 2]>,
+    pub parts: SmallVec<SliceChunk, 2>,
     /// Total size in bytes.
     pub bytes: usize,
     /// Base offset of the first batch, which may be lower than the requested offset. 0 if there is no batch.

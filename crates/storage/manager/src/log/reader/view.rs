@@ -49,7 +49,7 @@ impl LogState {
 
 impl LogReader {
     /// Returns all segments, oldest first.
-    pub(crate) fn views(&self) -> SmallVec<[SegmentView; 4]> {
+    pub(crate) fn views(&self) -> SmallVec<SegmentView, 4> {
         let state = self.state.read();
         (0..state.segments.len()).filter_map(|segment_index| state.view(segment_index)).collect()
     }
