@@ -100,11 +100,6 @@ impl Handler for DescribeQuorum {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         Reply::Now(self.describe(&request, ctx.api_version))
     }
-
-    /// Always false, because the forwarding broker checks the partition-level error itself.
-    fn says_not_controller(_: &Self::Response) -> bool {
-        false
-    }
 }
 
 impl ControllerRequest for DescribeQuorumRequest {

@@ -2,8 +2,8 @@
 //!
 //! A broker forwards a client's request to the active controller, together with the client's principal and
 //! address. The controller handles the inner request as if the client had sent it directly. Only requests
-//! that Kafka forwards are allowed. If the inner response contains NOT_CONTROLLER, the envelope's response
-//! gets that error too, so that the broker looks for the active controller.
+//! that Kafka forwards are allowed. If the inner response says that this controller is not active, the
+//! envelope's response has NOT_CONTROLLER, because nothing else makes a Kafka broker look for the active one.
 //!
 //! An envelope can name any principal, and requiring ClusterAction is no protection if there is no authorizer
 //! or if it allows everyone by default. Ottla therefore trusts the named principal only in these cases (ADR
