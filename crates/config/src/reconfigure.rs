@@ -58,7 +58,8 @@ pub fn validate_broker_change(
         .or_else(|| listener_threads_problem(current, new_configs))
         .or_else(|| tiering::check_changed_defaults(&next).err())
         .or_else(|| reporters_problem(current, &next))
-        .or_else(|| protocols_problem(current, &next));
+        .or_else(|| protocols_problem(current, &next))
+        .or_else(|| mechanisms_problem(current, &next));
     refused.map_or(Ok(()), |problem| {
         Err(format!(
             "Invalid value org.apache.kafka.common.config.ConfigException: {problem} for configuration Invalid dynamic \
@@ -174,6 +175,14 @@ fn protocols_problem(current: &Layers, next: &Layers) -> Option<String> {
     })?;
     let name = &changed.endpoint.name;
     Some(format!("Security protocol cannot be updated for existing listener ListenerName({name})"))
+}
+
+/// Refuses values with which a listener could not offer an enabled SASL mechanism. That is only a warning at
+/// startup, but in a running broker it would lock out the clients of that mechanism.
+fn mechanisms_problem(current: &Layers, next: &Layers) -> Option<String> {
+    let unavailable = |layers| Some(BrokerConfig::resolve(layers).ok()?.sasl.unavailable);
+    let before = unavailable(current)?;
+    unavailable(next)?.into_iter().find(|problem| !before.contains(problem))
 }
 
 #[cfg(test)]
