@@ -17,7 +17,6 @@ EXCEPTIONS = {
     ("benchmarks.md", "kafka-producer-perf-test"): "the name of a measured load",
     ("containers.md", "kafka-server-start"): "a script of the image",
     ("containers.md", "kafka-ready"): "a command of the image's cub",
-    ("containers.md", "kafka-0"): "a host name",
 }
 
 

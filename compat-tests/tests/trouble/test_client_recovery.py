@@ -28,6 +28,7 @@ from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.disks.watched import HANGS, IS_FULL
 from harness.nodes import acls, view
 from harness.nodes.cluster import Cluster, Node
+from harness.nodes.mixed import rearrange
 from harness.restores import BACKUPS
 from harness.stores import s3
 from harness.stores.proxy import Fault
@@ -369,16 +370,20 @@ def test_admins_recover_when_a_revocation_is_backed_up(new_cluster, new_taps, pr
 
 
 def test_clients_recover_when_the_bucket_answers_again(new_cluster, new_taps, tmp_path):
-    store = tmp_path / "store"
-    cluster = new(new_cluster, "1+1", tiering.properties(store))
-    [tap] = new_taps(cluster)
-    node = start(cluster, {"remote.storage.enable": "true"})
+    """A leader that has crashed waits for the bucket only while the catalog has no leader either."""
+    store, catalog = tmp_path / "store", {"rlmm.config.remote.log.metadata.topic.replication.factor": "1"}
+    cluster = new(new_cluster, "1+2", tiering.properties(store) | catalog | {"min.insync.replicas": "1"})
+    (tap, _), (node, other) = new_taps(cluster), cluster.brokers
+    start_with(cluster, [node.number], [node.number], [[node.number]] * PARTITIONS, {"remote.storage.enable": "true"})
+    indexes = until("the catalog", lambda: view.partitions(cluster, tiering.METADATA_TOPIC))
+    rearrange(cluster, tiering.METADATA_TOPIC, {index: [other.number] for index in indexes})
     with Applications(tap.bootstrap, TOPIC) as applications:
         applications.until_working()
+        other.terminate()
         node.kill()
         with tiering.outage(store):
             node.start()
-            until("the wait for the bucket", lambda: "until its log is compared with the bucket" in node.log)
+            until("the wait for the bucket", lambda: "serves no clients until its log is compared" in node.log)
             tap.outcomes.clear()
             until_met(tap, NOT_LEADER_OR_FOLLOWER, "Produce")
             until_met(tap, NOT_LEADER_OR_FOLLOWER, "Fetch", "OffsetForLeaderEpoch")
