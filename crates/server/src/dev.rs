@@ -83,7 +83,7 @@ async fn serve_commands(
                 if args.nodes == 1 {
                     bail!("the node has ended unexpectedly ({status})");
                 }
-                print("", &format!("warning: node {id} has ended unexpectedly ({status})\n"), 0);
+                let _ = print("", &format!("warning: node {id} has ended unexpectedly ({status})\n"), 0);
             }
         }
     }

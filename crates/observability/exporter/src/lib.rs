@@ -84,7 +84,7 @@ const ROTATE_AFTER: u64 = 30;
 
 /// Number of rate updates between two rotations of averages and maxima, which makes them cover the last 30 to
 /// 60 seconds, as in Kafka.
-const ROTATE_RECENT_AFTER: u32 = 6;
+const ROTATE_RECENT_AFTER: u64 = 6;
 
 /// Maximum number of pages of metrics that are written at a time. Further requests wait.
 const MAX_PAGES: usize = 4;

@@ -45,7 +45,7 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
             })
             .collect();
         let size = entry.values.len();
-        let values = java::hash_order(entry.values.clone(), size, |value| java_string_hash(&value.key));
+        let values = java::hash_order(entry.values, size, |value| java_string_hash(&value.key));
         let values = values.iter().map(|value| format!("{}={}", &*value.key, java_double(value.value)));
         console.line(format_args!(
             "Quota configs for {} are {}",

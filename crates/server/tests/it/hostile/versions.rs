@@ -32,7 +32,7 @@ fn is_answered(address: SocketAddr, key: i16, version: i16, random: &mut Random)
         client.write(&frame(key, version, &body)).expect("sent");
         let wait = if turn < TRIES { WAIT } else { LONG_WAIT };
         client.stream.set_read_timeout(Some(wait)).expect("it can be set");
-        if client.stream.peek(&mut [0]).map_or(0, |n| n) == 0 {
+        if client.stream.peek(&mut [0]).unwrap_or(0) == 0 {
             return false;
         }
         client.stream.set_read_timeout(Some(TIMEOUT)).expect("it can be set");
