@@ -137,7 +137,7 @@ impl SupportedApi {
             api_info.name
         );
         assert!(
-            api_info.has(from) && to <= api_info.max_stable(),
+            api_info.has(from) && to <= api_info.max,
             "{}: Kafka does not serve all of the versions {from}-{to}",
             api_info.name
         );

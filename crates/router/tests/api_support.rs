@@ -31,9 +31,9 @@ fn range(versions: &RangeInclusive<i16>) -> String {
     if from == to { from.to_string() } else { format!("{from}–{to}") }
 }
 
-/// Returns the versions that Kafka serves, or "none" if the only version is unstable.
+/// Returns the versions that Kafka serves.
 fn kafka(api: &Api) -> String {
-    if api.has(api.max_stable()) { range(&(api.min..=api.max_stable())) } else { "none".to_owned() }
+    range(&(api.min..=api.max))
 }
 
 fn ours(api: &Api, served: &[SupportedApi]) -> String {

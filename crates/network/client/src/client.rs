@@ -440,5 +440,5 @@ fn versions(key: i16) -> RangeInclusive<i16> {
         api::UPDATE_FEATURES => (1, i16::MAX),
         _ => (0, i16::MAX),
     };
-    api::by_key(key).map_or(0..=0, |api| api.min.max(oldest)..=api.max_stable().min(newest))
+    api::by_key(key).map_or(0..=0, |api| api.min.max(oldest)..=api.max.min(newest))
 }

@@ -15,10 +15,8 @@ pub struct Api {
     pub name: &'static str,
     /// The lowest defined version.
     pub min: i16,
-    /// The highest defined version.
+    /// The highest stable version.
     pub max: i16,
-    /// True if the highest version is unstable. Kafka advertises it only with `unstable.api.versions.enable`.
-    pub latest_unstable: bool,
     /// True if broker listeners serve the API.
     pub broker: bool,
     /// True if controller listeners serve the API.
@@ -31,11 +29,6 @@ impl Api {
     /// True if `version` is defined.
     pub const fn has(&self, version: i16) -> bool {
         self.min <= version && version <= self.max
-    }
-
-    /// Returns the highest version that Kafka advertises without `unstable.api.versions.enable`.
-    pub const fn max_stable(&self) -> i16 {
-        if self.latest_unstable { self.max - 1 } else { self.max }
     }
 
     /// Returns 2 for flexible requests, whose client id is followed by a tag section, otherwise 1.
@@ -103,13 +96,13 @@ mod tests {
 
     #[test]
     fn has_the_versions_of_kafka_4_4() {
-        let range = |key| by_key(key).map(|api| (api.min, api.max, api.max_stable()));
-        assert_eq!(range(PRODUCE), Some((3, 13, 13)));
-        assert_eq!(range(FETCH), Some((4, 18, 18)));
-        assert_eq!(range(LIST_OFFSETS), Some((1, 11, 11)));
-        assert_eq!(range(OFFSET_FETCH), Some((1, 10, 10)));
-        assert_eq!(range(INIT_PRODUCER_ID), Some((0, 6, 5)));
-        assert_eq!(range(UNREGISTER_CONTROLLER), Some((0, 0, 0)));
+        let range = |key| by_key(key).map(|api| (api.min, api.max));
+        assert_eq!(range(PRODUCE), Some((3, 13)));
+        assert_eq!(range(FETCH), Some((4, 18)));
+        assert_eq!(range(LIST_OFFSETS), Some((1, 11)));
+        assert_eq!(range(OFFSET_FETCH), Some((1, 10)));
+        assert_eq!(range(INIT_PRODUCER_ID), Some((0, 5)));
+        assert_eq!(range(UNREGISTER_CONTROLLER), Some((0, 0)));
         assert_eq!(APIS.len(), 91);
     }
 }

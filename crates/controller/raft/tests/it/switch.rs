@@ -326,7 +326,8 @@ fn advises_kafka_when_a_lagging_voter_names_one_that_is_gone() {
     let mut world = world(12, 4, true);
     world.wait_for_convergence();
     let leader = world.elected();
-    let (lagging, gone) = (leader % 4 + 1, (leader + 1) % 4 + 1);
+    let lagging = leader % 4 + 1;
+    let gone = (leader + 1) % 4 + 1;
     world.kill(lagging, false);
     let token = world.change(leader, VoterChange::Remove { id: gone, directory_id: directory(gone) });
     world.until(3000, |world| world.changed.get(&token) == Some(&Ok(())));

@@ -19,7 +19,6 @@ pub(crate) struct Message {
     pub(crate) kind: String,
     pub(crate) api_key: Option<i16>,
     pub(crate) listeners: Vec<String>,
-    pub(crate) latest_unstable: bool,
     pub(crate) versions: Versions,
     pub(crate) flexible: Versions,
     pub(crate) fields: Vec<Field>,
@@ -213,7 +212,9 @@ impl Schemas {
 fn parse(text: &str) -> Result<Message> {
     let bare: String = text.lines().map(without_comment).collect::<Vec<_>>().join("\n");
     let raw: RawMessage = serde_json::from_str(&bare)?;
-    let versions = Versions::parse(&raw.valid_versions)?;
+    let mut versions = Versions::parse(&raw.valid_versions)?;
+    // Kafka hides an unstable version from clients, and kafka-protocol omits it.
+    versions.to -= i16::from(raw.latest_version_unstable);
     let mut structs = Vec::new();
     for common in raw.common_structs {
         let own = Versions::parse(&common.versions)?.intersect(versions);
@@ -226,7 +227,6 @@ fn parse(text: &str) -> Result<Message> {
         kind: raw.kind,
         api_key: raw.api_key,
         listeners: raw.listeners,
-        latest_unstable: raw.latest_version_unstable,
         versions,
         flexible: Versions::parse(raw.flexible_versions.as_deref().unwrap_or("none"))?.intersect(versions),
         fields,

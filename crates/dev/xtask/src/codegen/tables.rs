@@ -29,9 +29,8 @@ pub(crate) fn apis(
         let Versions { from, to } = request.versions;
         writeln!(
             rows,
-            "Api {{ key: {constant}, name: \"{name}\", min: {from}, max: {to}, latest_unstable: {}, \
+            "Api {{ key: {constant}, name: \"{name}\", min: {from}, max: {to}, \
              broker: {}, controller: {}, flexible: {} }},",
-            request.latest_unstable,
             request.listeners.iter().any(|listener| listener == "broker"),
             request.listeners.iter().any(|listener| listener == "controller"),
             first(request.flexible),

@@ -27,7 +27,7 @@ pub(super) async fn negotiate(
     client_id: &str,
     expected: Option<(&str, NodeId)>,
 ) -> Result<ApiVersionsResponse, PeerError> {
-    let newest = api::by_key(api::API_VERSIONS).map_or(0, api::Api::max_stable);
+    let newest = api::by_key(api::API_VERSIONS).map_or(0, |api| api.max);
     let mut response = request_versions(connection, newest, client_id, expected).await?;
     if response.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
         // KIP-511: the response has version 0 and lists the supported versions.

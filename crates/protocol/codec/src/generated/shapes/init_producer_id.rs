@@ -6,14 +6,12 @@ use crate::guard::FieldType::*;
 use crate::guard::{Field, MessageShape, Shape};
 
 /// InitProducerIdRequest
-pub(super) static REQUEST: MessageShape = MessageShape { min: 0, max: 6, flexible: 2, root: &REQUEST_ROOT };
+pub(super) static REQUEST: MessageShape = MessageShape { min: 0, max: 5, flexible: 2, root: &REQUEST_ROOT };
 static REQUEST_ROOT: Shape = Shape(&[
-    Field::new(String, 0, 6).nullable(0, 6), // TransactionalId
-    Field::new(Fixed(4), 0, 6),              // TransactionTimeoutMs
-    Field::new(Fixed(8), 3, 6),              // ProducerId
-    Field::new(Fixed(2), 3, 6),              // ProducerEpoch
-    Field::new(Fixed(1), 6, 6),              // Enable2Pc
-    Field::new(Fixed(1), 6, 6),              // KeepPreparedTxn
+    Field::new(String, 0, 5).nullable(0, 5), // TransactionalId
+    Field::new(Fixed(4), 0, 5),              // TransactionTimeoutMs
+    Field::new(Fixed(8), 3, 5),              // ProducerId
+    Field::new(Fixed(2), 3, 5),              // ProducerEpoch
 ]);
 
 /// InitProducerIdResponse
