@@ -112,9 +112,11 @@ def configure(node, kind: int, name: str, config: dict[str, str | None], timeout
 def quorum(node: Node, timeout: float = 2) -> Quorum | None:
     """Returns the quorum as this broker reports it, or None without a response."""
     topics = [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]
+    # Version 2, which has directory ids, came with Kafka 3.9.
+    version = 1 if getattr(node, "version", "").startswith("3.7.") else 2
     try:
         with Connection(node, timeout) as connection:
-            answer = connection.ask("DescribeQuorum", 2, {"Topics": topics})
+            answer = connection.ask("DescribeQuorum", version, {"Topics": topics})
     except OSError, AssertionError:
         return None
     if answer["ErrorCode"] or len(answer["Topics"]) != 1:
@@ -131,7 +133,7 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
         by_node(voters, "LogEndOffset"),
         by_node(observers, "LogEndOffset"),
         by_node(voters + observers, "LastFetchTimestamp"),
-        by_node(voters, "ReplicaDirectoryId"),
+        by_node(voters, "ReplicaDirectoryId") if version > 1 else {},
     )
 
 

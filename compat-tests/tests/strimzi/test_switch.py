@@ -64,20 +64,20 @@ def test_switches_to_ottla_and_back_when_the_other_controllers_are_deleted(strim
         operator.spec.image = image
         first = operator.pods[operator.replace_next()]
         others = [node for node in range(3) if node != first.node]
-        complaint = "These controllers run Kafka" if image == "ottla" else "UNSUPPORTED_VERSION"
-        until("the new controller", lambda: complaint in first.log)
+        if image == "ottla":
+            until("the advice", lambda: "These controllers run Kafka" in first.log)
+            assert not first.is_ready()
+        else:
+            advice = f"Controller {first.node} runs Kafka"
+            until("the advice", lambda: any(advice in operator.pods[node].log for node in others))
         until("the operator to stop", lambda: not any(map(operator.keeps_quorum_without, others)))
-        # In Strimzi's image, the probe of a controller only looks at its port.
-        assert first.is_ready() == (image == "kafka" and not first.is_broker)
 
-        # The cluster works while the operator waits, and the new controller has not seen these changes.
-        contents.replicas = min(replicas, 2)
+        # The cluster works while the operator waits, and the new controller does not vote on these changes.
         contents.add(f"while-waiting-for-{image}", others[-1] if first.is_broker else broker)
 
         operator.delete(*others)
         operator.roll()
         contents.check(broker)
-        contents.replicas = replicas
         contents.add(f"with-{image}", broker)
     contents.check(broker)
 

@@ -112,6 +112,9 @@ def test_clients_go_on_while_separate_controllers_switch(new_cluster, tmp_path, 
             first.become(kind, version).begin()
             if kind == "ottla":
                 until("the advice", lambda: "These controllers run Kafka" in first.log)
+            else:
+                advice = f"Controller {first.number} runs Kafka"
+                until("the advice", lambda: any(advice in node.log for node in others))
             # The other two go on without the first, whose log is then behind.
             until("an active controller", lambda: view.active_controller(cluster) not in (None, first.number))
             make_topic(cluster, f"before-{kind}", 1, copies=2)

@@ -142,6 +142,11 @@ impl Member {
                     );
                     tokio::time::sleep(REFUSAL_PAUSE).await;
                 }
+                Err(PeerError::Unsupported { theirs: None, .. }) => warn_once!(
+                    self.warnings,
+                    "Controller {node} runs Kafka, so it cannot vote in Ottla's quorum. Switch the other \
+                     controllers too, or start Ottla on its directory"
+                ),
                 Err(error) => debug!("Controller {node} cannot be reached: {error}"),
             }
             if !delivered {
