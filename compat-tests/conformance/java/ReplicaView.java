@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.net.Socket;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Properties;
@@ -64,7 +65,14 @@ record ReplicaView(BrokerView broker, TopicPartition topicPartition) {
     }
 
     Object leaderLogIfLocal() {
-        return isLeader() ? this : null;
+        return isLeader() && !awaitsBucket() ? this : null;
+    }
+
+    /** With tiered storage, an elected replica may compare its log with the bucket before it leads. */
+    private boolean awaitsBucket() {
+        var labels = Map.of("topic", topicPartition.topic(), "partition", String.valueOf(topicPartition.partition()));
+        return broker.config().remoteLogManagerConfig().isRemoteStorageSystemEnabled()
+            && broker.node.metrics.samples("kafka_cluster_partition_insyncreplicascount", labels).sum() == 0;
     }
 
     Object log() {

@@ -38,7 +38,9 @@ def googleapis(directory: Path) -> list[ProtoFile]:
         subprocess.run([settings.ROOT / "setup", "proto-files"], check=True)
     root = settings.CACHE / "proto-files/node_modules/google-proto-files"
     names = sorted(str(path.relative_to(root)) for path in root.glob("google/**/*.proto"))
-    files = compile_files(root, [*names[::30], "google/cloud/aiplatform/v1/feature_view.proto"], directory)
+    # Compute Engine's files have 4 MB, which exceeds the documented limit for a request.
+    names = [name for name in names[::30] if (root / name).stat().st_size < 2 << 20]
+    files = compile_files(root, [*names, "google/cloud/aiplatform/v1/feature_view.proto"], directory)
     assert len(files) >= 500 and any(file.has_message_after_map() for file in files)
     return files
 
