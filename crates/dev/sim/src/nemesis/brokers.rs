@@ -123,7 +123,10 @@ fn may_die(world: &World, id: NodeId) -> bool {
     let lives = |node: &&NodeId| world.nodes.contains_key(node);
     let others = |nodes: &[NodeId]| nodes.iter().filter(lives).filter(|node| **node != id).count();
     let mut partitions = world.oracle.image.topics.iter().flat_map(|topic| &topic.partitions);
-    world.oracle.balance.dead.len() + 1 < MIN_BROKERS
+    // A switch from Kafka needs an answer from every voter (ADR 0092).
+    let is_needed = world.variant.switches_to_kafka && world.known.controllers.contains(&id);
+    !is_needed
+        && world.oracle.balance.dead.len() + 1 < MIN_BROKERS
         && super::is_dispensable(world, id)
         && partitions.all(|it| !it.is_replica(id) || others(&it.isr) > 0)
 }
