@@ -93,7 +93,16 @@ class Operator:
 
     def until_ready(self, *nodes: int) -> None:
         for node in nodes:
-            until(f"the readiness of node {node}", self.pods[node].is_ready)
+            until(f"the readiness of node {node}", lambda: self._is_ready(node))
+
+    def _is_ready(self, node: int) -> bool:
+        """Like Kubernetes, restarts a Kafka that has halted because another voter still names it as the leader.
+        It has forgotten that, because Strimzi's script deletes `quorum-state`. Any other exit fails the test."""
+        pod = self.pods[node]
+        if pod.process.poll() is not None and "which is inconsistent with current leader" in pod.log:
+            pod.remove()
+            pod = self.create(node)
+        return pod.is_ready()
 
     def ask(self, node: int, *request, port: int | None = None) -> dict:
         """Sends a request with the operator's certificate, by default to the broker if the node has one."""
