@@ -66,7 +66,6 @@ fn hints_change_neither_the_size_nor_the_bytes() {
         file.sync_data().expect("syncs");
         drop_cached_pages(&File::open(named.path()).expect("opens")).expect("needs no write access");
         prefetch(&file, 0, None);
-        set_read_ahead(&file, false);
         assert_eq!(first_lost_block(&file), None);
         assert_eq!(fs::read(named.path()).expect("reads"), bytes);
     }

@@ -44,11 +44,6 @@ pub fn prefetch(file: &File, position: u64, len: Option<NonZeroU64>) {
     let _ = fadvise(file, position, len, Advice::WillNeed);
 }
 
-/// Turns the kernel's read-ahead on or off for all users of this open file. This is only a hint.
-pub fn set_read_ahead(file: &File, is_on: bool) {
-    let _ = fadvise(file, 0, None, if is_on { Advice::Normal } else { Advice::Random });
-}
-
 /// Drops the pages of a synced file from the page cache, so that later reads show what is on the disk.
 pub fn drop_cached_pages(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)

@@ -6,7 +6,6 @@
 //! [`Lease`].
 
 use std::{
-    fs::File,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -43,8 +42,6 @@ pub struct ReadAheadBudget {
 pub struct Lease {
     budget: Arc<ReadAheadBudget>,
     bytes: usize,
-    /// The file for which the kernel's read-ahead is off until the lease is dropped.
-    exact: Option<Arc<File>>,
 }
 
 impl ReadAheadBudget {
@@ -80,7 +77,7 @@ impl ReadAheadBudget {
         if used.saturating_add(wanted) > self.limit {
             *self.scarce_until.lock() = now + SCARCE_FOR;
         }
-        Some(Lease { bytes: granted(used)?, budget: Arc::clone(self), exact: None })
+        Some(Lease { bytes: granted(used)?, budget: Arc::clone(self) })
     }
 
     /// True if reads have recently requested more than the limit. Pages that the kernel reads ahead would
@@ -94,21 +91,11 @@ impl Lease {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
-
-    /// Turns off the kernel's read-ahead in `file` until the bytes are sent. Otherwise, one leased page that
-    /// was evicted would make the kernel load megabytes, which evict the pages of other leases in turn.
-    pub(crate) fn suspend_read_ahead(&mut self, file: Arc<File>) {
-        ottla_os::set_read_ahead(&file, false);
-        self.exact = Some(file);
-    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
-        if let Some(file) = &self.exact {
-            ottla_os::set_read_ahead(file, true);
-        }
     }
 }
 

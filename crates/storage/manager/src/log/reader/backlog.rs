@@ -75,15 +75,13 @@ impl LogReader {
         // the disk without a pause.
         let max_limit = if shared.background.is_delaying() { MIN_READ } else { usize::MAX };
         let len = usize::try_from(wanted.end - start).unwrap_or(usize::MAX);
-        let Some(mut lease) = shared.read_ahead.lease(len, max_limit, must_advance, now) else {
-            return Ok(None);
-        };
+        let Some(lease) = shared.read_ahead.lease(len, max_limit, must_advance, now) else { return Ok(None) };
         let granted = self.whole_blocks(view, start..start + lease.bytes() as u64, bound)?;
         // Probing the page cache instead would not work, because a probe starts reading the missing pages.
         let read_before = ottla_os::thread_disk_read_bytes();
         let transfer = shared.background.begin();
         if shared.read_ahead.is_scarce(now) {
-            self.load_exactly(view, &granted, &mut lease);
+            self.load_exactly(view, &granted);
         }
         let view = verify(granted)?;
         let busy = transfer.end();
@@ -116,7 +114,7 @@ impl LogReader {
 
     /// Prefetches exactly this range. The following read then finds its pages cached, which keeps the kernel
     /// from reading ahead beyond them.
-    fn load_exactly(&self, view: &SegmentView, bytes: &Range<u64>, lease: &mut Lease) {
+    fn load_exactly(&self, view: &SegmentView, bytes: &Range<u64>) {
         // The verification reports a file that cannot be opened.
         let Ok(file) = self.open_segment(&view.handle) else { return };
         for step in bytes.start / LOAD_STEP..bytes.end.div_ceil(LOAD_STEP) {
@@ -125,6 +123,5 @@ impl LogReader {
             // If the kernel ignores this advice, it only reads more.
             ottla_os::prefetch(&file, from, NonZeroU64::new(to - from));
         }
-        lease.suspend_read_ahead(file);
     }
 }
