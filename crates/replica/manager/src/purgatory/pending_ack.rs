@@ -115,18 +115,21 @@ impl PendingAck {
     /// The acknowledgements of one partition complete in order, so the last one is awaited first, and the
     /// task wakes only once.
     pub async fn wait_all(pending_acks: &[Self], timeout: Duration) -> Vec<ErrorCode> {
-        if pending_acks.iter().any(|pending_ack| pending_ack.ready().is_none()) {
+        // A single node never needs the timer, whose lock all workers share.
+        if pending_acks
+            .iter()
+            .any(|pending_ack| pending_ack.ready().is_none() && !pending_ack.is_replicated())
+        {
             let all = async {
                 for pending_ack in pending_acks.iter().rev() {
                     pending_ack.done().await;
                 }
             };
-            if tokio::time::timeout(timeout, all).await.is_err() {
-                // These appends only wait for the local sync, which has no timeout.
-                for pending_ack in pending_acks.iter().filter(|pending_ack| pending_ack.is_replicated()) {
-                    pending_ack.done().await;
-                }
-            }
+            let _ = tokio::time::timeout(timeout, all).await;
+        }
+        // These appends wait at most for the local sync, which has no timeout.
+        for pending_ack in pending_acks.iter().rev().filter(|pending_ack| pending_ack.is_replicated()) {
+            pending_ack.done().await;
         }
         pending_acks
             .iter()
