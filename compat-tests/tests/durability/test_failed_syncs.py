@@ -1,4 +1,6 @@
-"""With flush.messages=1, a replica acknowledges a record only after a successful sync."""
+"""A voter, and with flush.messages=1 a replica, acknowledges a record only after a successful sync."""
+
+import select
 
 import pytest
 
@@ -58,3 +60,15 @@ def test_waits_for_a_follower_when_its_sync_fails(new_cluster):
             assert produce_v8(connection, "synced", batch, timeout_ms=1000)[0] == REQUEST_TIMED_OUT
             until("a second attempt to sync", lambda: trace.read_text().count("INJECTED") > 1)
         assert produce_v8(connection, "synced", batch) == (0, 2)
+
+
+@stays_online
+def test_delays_a_metadata_change_when_its_sync_lacks_descriptors(new_cluster):
+    node = new_cluster("1").start().nodes[1]
+    with Connection(node) as connection:
+        with failing_syncs(node, "__cluster_metadata", "EMFILE") as trace:
+            connection.send(requests.create_topic(4, "synced", [[node.number]]))
+            until("several attempts to sync", lambda: trace.read_text().count("INJECTED") > 5)
+            readable, _, _ = select.select([connection.socket], [], [], 0)
+            assert not readable, "the response came before the sync"
+        assert connection.response()["Topics"][0]["ErrorCode"] == 0

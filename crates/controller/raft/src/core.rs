@@ -103,7 +103,6 @@ pub struct Core<M: StateMachine> {
     last_epoch: LeaderEpoch,
     last_timestamp: Millis,
     timers: time::Timers,
-    is_log_synced: bool,
     snapshots: snapshots::SnapshotState,
     /// End offsets in the metadata log of all unapplied and some applied entries, by index. Never empty.
     end_offsets: VecDeque<(u64, Offset)>,
@@ -204,7 +203,6 @@ impl<M: StateMachine> Core<M> {
             stranded: StrandedObservers::new(timers.fetch_timeout_ms),
             timers,
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
-            is_log_synced: true,
             end_offsets: entry_ends.iter().map(|end| (end.index, end.offset)).collect(),
             compaction_points,
             contacts: HashMap::new(),
@@ -414,7 +412,6 @@ impl<M: StateMachine> Core<M> {
         self.transmit(messages, out);
         self.record_epoch();
         self.set_alarm(ctx.now);
-        self.sync_log()?;
         self.maintain_logs(ctx)
     }
 

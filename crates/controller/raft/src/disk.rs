@@ -20,8 +20,8 @@ use ottla_types::{LeaderEpoch, NodeId};
 
 use crate::{MetadataLog, RaftError, SnapshotId, checkpoint, quorum_state};
 
-/// Time between two attempts to write to a full disk.
-const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+/// Time between two attempts to write after a temporary error.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
@@ -85,7 +85,7 @@ pub struct Disk {
     pub log: Box<dyn MetadataLog>,
     /// Snapshots and `quorum-state`.
     pub files: Box<dyn Files>,
-    /// Set to true at shutdown. Writes to a full disk then fail instead of waiting for free space.
+    /// Set to true at shutdown. Writes then fail instead of waiting for disk space or a file descriptor.
     pub stopping: Arc<AtomicBool>,
 }
 
@@ -115,7 +115,7 @@ impl KeyValueStore for StoreKeys {
     }
 
     fn write(&self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
-        retry_while_disk_full(&self.1, || {
+        retry_temporary_errors(&self.1, || {
             let mut batch = self.0.changes();
             for change in &changes {
                 match change {
@@ -128,21 +128,22 @@ impl KeyValueStore for StoreKeys {
     }
 }
 
-/// Retries a write until the disk has space or the node shuts down, because the quorum cannot continue
-/// without it.
-pub(crate) fn retry_while_disk_full<T, E: Into<RaftError>>(
+/// Retries a write while the disk is full or the process is out of file descriptors, until the node shuts
+/// down, because the quorum cannot continue without it.
+pub(crate) fn retry_temporary_errors<T, E: Into<RaftError>>(
     stopping: &AtomicBool,
     mut write: impl FnMut() -> Result<T, E>,
 ) -> Result<T, RaftError> {
     let mut is_reported = false;
     loop {
         match write().map_err(Into::into) {
-            Err(error) if error.is_disk_full() && !stopping.load(Ordering::Relaxed) => {
+            Err(error) if error.is_temporary() && !stopping.load(Ordering::Relaxed) => {
                 if !is_reported {
-                    tracing::error!("The metadata quorum waits for disk space: {error}");
+                    let lacking = if error.is_disk_full() { "disk space" } else { "a free file descriptor" };
+                    tracing::error!("The metadata quorum waits for {lacking}: {error}");
                     is_reported = true;
                 }
-                std::thread::sleep(FULL_DISK_PAUSE);
+                std::thread::sleep(RETRY_PAUSE);
             }
             done => return done,
         }
@@ -166,7 +167,7 @@ impl Files for DirFiles {
     }
 
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
-        retry_while_disk_full(&self.1, || checkpoint::add(&self.0, id, batches))
+        retry_temporary_errors(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
     fn write_unless_full(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {

@@ -108,6 +108,11 @@ impl RaftError {
         }
     }
 
+    /// True if the write can be retried, because the disk is full or the storage lacked a file descriptor.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.is_disk_full() || matches!(self, Self::Storage(error) if error.is_out_of_descriptors())
+    }
+
     /// Returns the message without the advice for the operator, for a member that repairs the problem by
     /// itself.
     #[must_use]

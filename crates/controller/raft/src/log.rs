@@ -16,13 +16,6 @@ pub trait MetadataLog: Send + 'static {
     fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError>;
     /// Makes all appended batches durable.
     fn sync(&mut self) -> Result<(), RaftError>;
-    /// Same as [`sync`](Self::sync), but returns false if the process is out of file descriptors.
-    fn try_sync(&mut self) -> Result<bool, RaftError> {
-        match self.sync() {
-            Err(RaftError::Storage(error)) if error.is_out_of_descriptors() => Ok(false),
-            synced => synced.map(|()| true),
-        }
-    }
     /// Calls `each` with every batch in order, beginning at offset `from`. Stops when `each` fails.
     fn read(
         &self,

@@ -6,7 +6,7 @@ use ottla_records::{Batch, StampedBatch};
 use ottla_storage::{CollectingLoader, Loader, Log, LogConfig, LogDir, ReadError};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
-use crate::{MetadataLog, RaftError, disk::retry_while_disk_full};
+use crate::{MetadataLog, RaftError, disk::retry_temporary_errors};
 
 /// The metadata log of a log directory.
 #[derive(Debug)]
@@ -39,9 +39,22 @@ impl SegmentLog {
         self.log.reader()
     }
 
-    /// Returns a flag to set at shutdown. Appends to a full disk then fail instead of waiting for free space.
+    /// Returns a flag to set at shutdown. Appends and syncs then fail instead of waiting for disk space or a
+    /// file descriptor.
     pub fn stopping(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.stopping)
+    }
+
+    /// Syncs the log, but returns false instead of waiting if the process is out of file descriptors.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn try_sync(&mut self) -> Result<bool, RaftError> {
+        match self.log.flush() {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_out_of_descriptors() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -55,7 +68,7 @@ impl MetadataLog for SegmentLog {
     }
 
     fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError> {
-        retry_while_disk_full(&self.stopping, || {
+        retry_temporary_errors(&self.stopping, || {
             // An earlier attempt may have written the first batches.
             let end = self.log.log_end();
             let written = batches.partition_point(|batch| batch.header.base_offset < end);
@@ -66,7 +79,7 @@ impl MetadataLog for SegmentLog {
     }
 
     fn sync(&mut self) -> Result<(), RaftError> {
-        self.log.flush()?;
+        retry_temporary_errors(&self.stopping, || self.log.flush())?;
         Ok(())
     }
 

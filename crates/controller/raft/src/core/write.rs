@@ -33,15 +33,8 @@ impl<M: StateMachine> Core<M> {
         self.raw_node.mut_store().persist(entries, hard_state, sync)?;
         if !batches.is_empty() {
             self.log.append(&batches)?;
-            self.is_log_synced = false;
+            self.log.sync()?;
         }
-        self.sync_log()
-    }
-
-    /// Syncs new batches. If the process is out of file descriptors, the next round tries again, and raft's
-    /// log has the batches meanwhile.
-    pub(super) fn sync_log(&mut self) -> Result<(), RaftError> {
-        self.is_log_synced = self.is_log_synced || self.log.try_sync()?;
         Ok(())
     }
 
