@@ -60,6 +60,17 @@ def test_names_the_protocol_when_a_client_speaks_another_one(new_broker, client,
 
 
 @OWN
+def test_warns_once_when_the_api_key_is_unknown(new_broker):
+    broker = new_broker().start()
+    header = struct.pack(">hhih", 999, 0, 1, 5) + b"newer"
+    for _ in range(3):
+        send(broker, struct.pack(">i", len(header)) + header)
+    assert broker.terminate() == 0
+    [line] = warnings(broker)
+    assert '"newer" at 127.0.0.1:' in line and "does not serve API key 999" in line
+
+
+@OWN
 def test_warns_again_when_a_client_makes_another_mistake(new_broker):
     broker = new_broker().start()
     send(broker, TRUNCATED.frame())

@@ -37,10 +37,10 @@ impl ClosingRequest {
         Self { peer: ctx.peer, client_id: ctx.client_id.clone(), key: ctx.api_key, version: ctx.api_version }
     }
 
-    /// Returns `None` if the frame does not begin like a request of any API.
+    /// Returns `None` if the frame does not begin with a request header. The API key may be unknown, because
+    /// the client may be newer than this node.
     fn read(frame: &Bytes, peer: SocketAddr) -> Option<Self> {
         let (key, version, _) = header::peek(frame).ok()?;
-        api::by_key(key)?;
         Some(Self { peer, client_id: header::peek_client_id(frame).ok()?, key, version })
     }
 }
@@ -56,7 +56,7 @@ impl ClosingLog {
         Self { clock, warned: WarningLimit::default() }
     }
 
-    /// Reports a frame that did not reach a handler. Bytes that are not a Kafka request, such as those of a
+    /// Reports a frame that did not reach a handler. Bytes without a request header, such as those of a
     /// port scan, cause no warning.
     #[cold]
     pub(crate) fn report_frame(&self, frame: &Bytes, peer: SocketAddr, reason: &str) {
