@@ -28,9 +28,6 @@ pub(crate) trait AnyHandler: Send + Sync {
         ctx: &RequestContext,
         body: Bytes,
     ) -> Result<Reply<Box<dyn AnyResponse>>, DecodeError>;
-
-    /// Returns [`Handler::says_not_controller`] as a function for the responses of this handler.
-    fn not_controller_check(&self) -> fn(&dyn Any) -> bool;
 }
 
 impl<H: Handler> AnyHandler for H {
@@ -51,10 +48,6 @@ impl<H: Handler> AnyHandler for H {
         // From here on, only slices in the request keep the frame in memory.
         drop(body);
         Ok(serve(self, ctx, request).map(erase))
-    }
-
-    fn not_controller_check(&self) -> fn(&dyn Any) -> bool {
-        |response| response.downcast_ref().is_some_and(H::says_not_controller)
     }
 }
 

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{Encodable, EncodeError, ErrorCodes, Request};
-use ottla_membership::controller::has_not_controller;
 use ottla_net::{Frame, NextRequest, WorkClass, blocking::ComputationLimiter};
 
 use crate::{Authorization, RawRequest, RequestContext, Throttled, work::MAX_INLINE_ENTRIES};
@@ -124,12 +123,6 @@ pub trait Handler: Send + Sync + 'static {
     /// Handles a request. May lock a partition and write to its log, but never waits for other nodes or
     /// clients.
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response>;
-
-    /// True if any part of a response is NOT_CONTROLLER. The response to an Envelope then has that error as a
-    /// whole, so that the forwarding broker looks for the active controller.
-    fn says_not_controller(response: &Self::Response) -> bool {
-        has_not_controller(response)
-    }
 }
 
 /// The reason for closing a connection if the authorization has removed a part of a request with acks=0.

@@ -14,6 +14,7 @@ use ottla_coordinator_manager::{
     MarkerWriter, ShareStateClient,
     transactions::{ProducerIds, Transactions},
 };
+use ottla_membership::controller::has_not_controller;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
 use ottla_net::peer::PeerOptions;
 use ottla_share_manager::Deliveries;
@@ -196,17 +197,17 @@ impl ApiEntry {
         })
     }
 
-    /// Serves a request in an Envelope. The metrics count only the Envelope. The response is `None` if this
-    /// node is not the active controller.
+    /// Serves a request in an Envelope. The metrics count only the Envelope. The response is `None` if any
+    /// part of it says that this node is not the active controller. The Envelope then fails as a whole, so
+    /// that the forwarding broker looks for the active one.
     pub(crate) fn serve_inner(
         &self,
         ctx: &RequestContext,
         body: Bytes,
     ) -> Result<Reply<Option<Encoded>>, DecodeError> {
         let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
-        let says_not_controller = self.handler.not_controller_check();
         self.serve_throttled(ctx, body, move |response| {
-            let is_active = !says_not_controller(&*response);
+            let is_active = !has_not_controller(&*response);
             is_active.then(|| response.encode_frame(api_key, api_version, correlation_id))
         })
     }

@@ -15,6 +15,7 @@ use ottla_codec::{
     },
 };
 use ottla_controller_core::{Command, CommandResponse};
+use ottla_membership::controller::has_not_controller;
 use ottla_net::NextRequest;
 use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
@@ -49,11 +50,11 @@ where
         "the next request sees the change"
     );
     let answered = answer_of(reply).await;
-    assert!(!H::says_not_controller(&answered));
+    assert!(!has_not_controller(&answered));
     let asked = quorum.asked.lock().pop().expect("a command");
     let idle = make(FakeQuorum::new(false));
     let refused = ask(&idle, version, request).await;
-    let elsewhere = H::says_not_controller(&refused);
+    let elsewhere = has_not_controller(&refused);
     (asked, answered, refused, elsewhere)
 }
 
@@ -168,6 +169,6 @@ async fn removes_voters_only_in_the_named_cluster() {
     let message = "This node does not lead the metadata quorum";
     *quorum.refusal.lock() = Some(ApiError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, message));
     let refused = ask(&node, 0, request(None, 2, 7)).await;
-    assert!(RemoveRaftVoter::says_not_controller(&refused));
+    assert!(has_not_controller(&refused));
     assert_eq!(refused.error_message.as_deref(), Some(""), "Kafka sends an empty text");
 }

@@ -45,14 +45,12 @@ mod tests {
         api,
         messages::{TopicName, elect_leaders_request::TopicPartitions},
     };
+    use ottla_membership::controller::has_not_controller;
 
     use crate::controller_request::OnController;
 
     use super::*;
-    use crate::{
-        Handler,
-        testing::{FakeQuorum, ask, body},
-    };
+    use crate::testing::{FakeQuorum, ask, body};
 
     #[tokio::test]
     async fn names_the_active_controller_when_it_is_another_one() {
@@ -61,7 +59,7 @@ mod tests {
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
         let text = "5468652061637469766520636f6e74726f6c6c6572206170706561727320746f206265206e6f646520312e";
         let answer = ask(&handler, 0, request.clone()).await;
-        assert!(OnController::<ElectLeadersRequest>::says_not_controller(&answer));
+        assert!(has_not_controller(&answer));
         assert_eq!(
             body(api::ELECT_LEADERS, 0, answer),
             format!("00000000000000010003666f6f00000001000000000029002b{text}")

@@ -153,7 +153,7 @@ impl<R: NodeRequest> ActiveControllerCall for NodeRequestAdapter<R> {
 }
 
 /// True if any part of a response says that its sender is not the active controller.
-pub fn has_not_controller(response: &impl ErrorCodes) -> bool {
+pub fn has_not_controller(response: &(impl ErrorCodes + ?Sized)) -> bool {
     let mut elsewhere = false;
     response.error_codes(i16::MAX, &mut |code| elsewhere |= is_not_controller(code));
     elsewhere
