@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::output::Output;
-use super::schema::{Message, Schemas};
+use super::schema::{Message, Schemas, Type};
 use super::{errors, shapes, structs, tables};
 
 /// The lowest key of a private API. Ottla uses this bound to distinguish its private APIs from Kafka's.
@@ -43,6 +43,12 @@ fn check(message: &Message) -> Result<()> {
     ensure!(message.api_key >= Some(FIRST_KEY), "{name} needs a key of at least {FIRST_KEY}");
     for field in message.structs.iter().flat_map(|nested| &nested.fields).chain(&message.fields) {
         ensure!(!field.about.is_empty(), "field {} of {name} has no \"about\"", field.name);
+        let is_valid_secret = field.is_secret() && field.ty == Type::Bytes && field.nullable.is_empty();
+        ensure!(
+            field.entity.is_none() || is_valid_secret,
+            "field {} of {name}: the only \"entityType\" is \"secret\", for bytes that are never null",
+            field.name
+        );
     }
     Ok(())
 }

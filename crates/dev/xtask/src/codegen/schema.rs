@@ -49,6 +49,14 @@ pub(crate) struct Field {
     pub(crate) about: String,
 }
 
+impl Field {
+    /// True if the value must stay out of `Debug` output. Only private schemas have this entity type, and the
+    /// generator ignores those of Kafka.
+    pub(crate) fn is_secret(&self) -> bool {
+        self.entity.as_deref() == Some("secret")
+    }
+}
+
 /// The type of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Type {

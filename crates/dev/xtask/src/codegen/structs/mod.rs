@@ -11,16 +11,15 @@ use anyhow::{Context, Result};
 use super::names::{Versions, field as field_name, snake};
 use super::output::Output;
 use super::schema::{Field, Message, Struct};
-use scope::{Scope, floats};
+use scope::{Scope, floats, rust_type};
 
 /// Generates a module per message below `directory`. Returns the lines that declare and export them.
 pub(crate) fn modules(out: &mut Output, directory: &str, messages: &[&Message]) -> Result<String> {
-    let newtypes = directory == "messages";
     let mut lines = String::new();
     for message in messages {
         let name = snake(&message.name);
         writeln!(lines, "pub mod {name};\npub use {name}::{};\n", message.name)?;
-        let body = module(message, newtypes).with_context(|| format!("in {}", message.name))?;
+        let body = module(message).with_context(|| format!("in {}", message.name))?;
         out.file(format!("{directory}/{name}.rs"), &about(message), &body);
     }
     Ok(lines)
@@ -33,14 +32,13 @@ fn about(message: &Message) -> String {
 }
 
 /// Returns the module of a message.
-fn module(message: &Message, newtypes: bool) -> Result<String> {
+fn module(message: &Message) -> Result<String> {
     let mut body = String::new();
     for nested in &message.structs {
         let Struct { name, versions, fields } = nested;
-        structure(&mut body, &Scope { message, name, versions: *versions, fields, newtypes })?;
+        structure(&mut body, &Scope { message, name, versions: *versions, fields })?;
     }
-    let root =
-        Scope { message, name: &message.name, versions: message.versions, fields: &message.fields, newtypes };
+    let root = Scope { message, name: &message.name, versions: message.versions, fields: &message.fields };
     structure(&mut body, &root)?;
     body.push_str(&traits(message));
     Ok(format!("{}\n{body}", uses(&body)))
@@ -64,13 +62,8 @@ fn uses(body: &str) -> String {
     if has(": Uuid") || has("<Uuid>") {
         out.push_str("use uuid::Uuid;\n");
     }
-    let entities: Vec<_> =
-        ["BrokerId", "GroupId", "ProducerId", "SecretBytes", "TopicName", "TransactionalId"]
-            .into_iter()
-            .filter(|name| has(&format!(": {name}")) || has(&format!("<{name}>")))
-            .collect();
-    if !entities.is_empty() {
-        write!(out, "\nuse crate::messages::{{{}}};", entities.join(", ")).expect("a string takes all");
+    if has(": SecretBytes") {
+        out.push_str("\nuse crate::messages::SecretBytes;");
     }
     out.push_str("\nuse crate::wire::{self, Sink, Wire};\n");
     out
@@ -103,7 +96,7 @@ fn structure(out: &mut String, scope: &Scope<'_>) -> Result<()> {
     for field in scope.fields {
         document(out, scope, field)?;
         let name = field_name(&field.name);
-        let kind = scope.rust(field)?;
+        let kind = rust_type(field);
         let default = scope.default(field)?;
         writeln!(out, "        {name} / with_{}: {kind} = {default};", name.trim_start_matches('_'))?;
     }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 
 use super::super::names::field as field_name;
 use super::super::schema::{Field, Type};
-use super::scope::{Flexible, Scope};
+use super::scope::{Flexible, Scope, rust_type};
 
 /// Returns the variable for a field's value. It has the field's name, unless the generated code uses that
 /// name itself.
@@ -28,7 +28,7 @@ pub(super) fn read(out: &mut String, scope: &Scope<'_>) -> Result<()> {
         let get = get(scope, field)?;
         let mutable = if scope.tagged(field).is_empty() { "" } else { "mut " };
         let default = scope.default(field)?;
-        let annotation = format!("{mutable}{name}: {}", scope.rust(field)?);
+        let annotation = format!("{mutable}{name}: {}", rust_type(field));
         match scope.inline(field).condition(scope.versions) {
             None => writeln!(out, "let {mutable}{name} = {get};")?,
             Some(never) if never == "false" => writeln!(out, "let {annotation} = {default};")?,
@@ -101,7 +101,6 @@ fn get(scope: &Scope<'_>, field: &Field) -> Result<String> {
     let nullable = scope.nullable(field);
     let flexible = scope.flexible();
     let flexible = flexible.rust();
-    let into = if scope.newtype(field, &field.ty)?.is_some() { ".into()" } else { "" };
     Ok(match &field.ty {
         Type::Array(element) => {
             let item = get_element(scope, field, element)?;
@@ -118,29 +117,25 @@ fn get(scope: &Scope<'_>, field: &Field) -> Result<String> {
             "if wire::get_presence(buf, {nullable})? {{ Some({name}::read(buf, version)?) }} else {{ None }}"
         ),
         Type::Struct(name) => format!("{name}::read(buf, version)?"),
-        Type::String if null => {
-            let map = if into.is_empty() { "" } else { ".map(Into::into)" };
-            format!("wire::get_nullable_string(buf, {flexible}, {nullable})?{map}")
-        }
-        Type::String => format!("wire::get_string(buf, {flexible})?{into}"),
+        Type::String if null => format!("wire::get_nullable_string(buf, {flexible}, {nullable})?"),
+        Type::String => format!("wire::get_string(buf, {flexible})?"),
         Type::Bytes if null => {
             format!("wire::get_nullable_bytes(buf, {flexible}, {nullable})?")
         }
-        Type::Bytes => format!("wire::get_bytes(buf, {flexible})?{into}"),
-        Type::Scalar(rust, _) => format!("wire::get_{}(buf)?{into}", rust.to_lowercase()),
+        Type::Bytes if field.is_secret() => format!("wire::get_bytes(buf, {flexible})?.into()"),
+        Type::Bytes => format!("wire::get_bytes(buf, {flexible})?"),
+        Type::Scalar(rust, _) => format!("wire::get_{}(buf)?", rust.to_lowercase()),
     })
 }
 
 fn get_element(scope: &Scope<'_>, field: &Field, element: &Type) -> Result<String> {
     let flexible = scope.flexible();
     let flexible = flexible.rust();
-    let map = if scope.newtype(field, element)?.is_some() { ".map(Into::into)" } else { "" };
     Ok(match element {
         Type::Struct(name) => format!("|buf| {name}::read(buf, version)"),
-        Type::String => format!("|buf| wire::get_string(buf, {flexible}){map}"),
+        Type::String => format!("|buf| wire::get_string(buf, {flexible})"),
         Type::Bytes => format!("|buf| wire::get_bytes(buf, {flexible})"),
         Type::Array(_) => bail!("an array of arrays: {}", field.name),
-        Type::Scalar(rust, _) if map.is_empty() => format!("wire::get_{}", rust.to_lowercase()),
-        Type::Scalar(rust, _) => format!("|buf| wire::get_{}(buf){map}", rust.to_lowercase()),
+        Type::Scalar(rust, _) => format!("wire::get_{}", rust.to_lowercase()),
     })
 }

@@ -14,8 +14,6 @@ pub(super) struct Scope<'a> {
     pub(super) name: &'a str,
     pub(super) versions: Versions,
     pub(super) fields: &'a [Field],
-    /// True if broker ids, topic names and the like have kafka-protocol's newtypes.
-    pub(super) newtypes: bool,
 }
 
 /// The versions of a structure that are flexible.
@@ -49,45 +47,24 @@ pub(super) fn floats(message: &Message) -> bool {
     fields.into_iter().any(|field| field.ty == Type::Scalar("f64", 8))
 }
 
+/// Returns the Rust type of a field. Nullable fields have an `Option`.
+pub(super) fn rust_type(field: &Field) -> String {
+    let bare = if field.is_secret() { "SecretBytes".to_owned() } else { bare_type(&field.ty) };
+    if field.nullable.is_empty() { bare } else { format!("Option<{bare}>") }
+}
+
+/// Returns the Rust type of a value that is not null.
+fn bare_type(ty: &Type) -> String {
+    match ty {
+        Type::Scalar(rust, _) => (*rust).to_owned(),
+        Type::String => "StrBytes".to_owned(),
+        Type::Bytes => "Bytes".to_owned(),
+        Type::Struct(name) => name.clone(),
+        Type::Array(element) => format!("Vec<{}>", bare_type(element)),
+    }
+}
+
 impl Scope<'_> {
-    /// Returns the Rust type of a field. Nullable fields have an `Option`.
-    pub(super) fn rust(&self, field: &Field) -> Result<String> {
-        let bare = self.bare(field, &field.ty)?;
-        Ok(if field.nullable.is_empty() { bare } else { format!("Option<{bare}>") })
-    }
-
-    /// Returns the Rust type of a value that is not null.
-    pub(super) fn bare(&self, field: &Field, ty: &Type) -> Result<String> {
-        if let Some(newtype) = self.newtype(field, ty)? {
-            return Ok(newtype.to_owned());
-        }
-        Ok(match ty {
-            Type::Scalar(rust, _) => (*rust).to_owned(),
-            Type::String => "StrBytes".to_owned(),
-            Type::Bytes => "Bytes".to_owned(),
-            Type::Struct(name) => name.clone(),
-            Type::Array(element) => format!("Vec<{}>", self.bare(field, element)?),
-        })
-    }
-
-    /// Returns the newtype of a scalar that names an entity, such as a broker.
-    pub(super) fn newtype(&self, field: &Field, ty: &Type) -> Result<Option<&'static str>> {
-        if !self.newtypes || matches!(ty, Type::Array(_)) {
-            return Ok(None);
-        }
-        Ok(match field.entity.as_deref() {
-            None => None,
-            Some("brokerId") => Some("BrokerId"),
-            Some("groupId") => Some("GroupId"),
-            Some("producerId") => Some("ProducerId"),
-            // Only private schemas have this entity.
-            Some("secret") => Some("SecretBytes"),
-            Some("topicName") => Some("TopicName"),
-            Some("transactionalId") => Some("TransactionalId"),
-            Some(other) => bail!("unknown entity {other}"),
-        })
-    }
-
     /// Returns the default value of a field.
     pub(super) fn default(&self, field: &Field) -> Result<String> {
         let value = match (&field.default, field.nullable.is_empty()) {
@@ -108,10 +85,6 @@ impl Scope<'_> {
             Type::Scalar(..) => "0".to_owned(),
             _ => "Default::default()".to_owned(),
         });
-        let value = match self.newtype(field, &field.ty)? {
-            Some(newtype) if value != "Default::default()" => format!("{newtype}({value})"),
-            _ => value,
-        };
         Ok(if field.nullable.is_empty() { value } else { format!("Some({value})") })
     }
 

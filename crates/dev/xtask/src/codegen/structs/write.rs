@@ -93,12 +93,7 @@ fn put(scope: &Scope<'_>, field: &Field, sink: &str, value: &str) -> Result<Stri
         ),
         Type::Struct(_) => format!("{value}.write({sink}, version)?;"),
         Type::String if null => {
-            let text = if scope.newtype(field, &field.ty)?.is_some() {
-                format!("{value}.as_ref().map(|text| text.as_str())")
-            } else {
-                format!("{value}.as_deref()")
-            };
-            format!("wire::put_string({sink}, {text}, {flexible}, {nullable})?;")
+            format!("wire::put_string({sink}, {value}.as_deref(), {flexible}, {nullable})?;")
         }
         Type::String => format!("wire::put_string({sink}, Some(&{value}), {flexible}, false)?;"),
         Type::Bytes if null => {
@@ -108,10 +103,7 @@ fn put(scope: &Scope<'_>, field: &Field, sink: &str, value: &str) -> Result<Stri
             format!("wire::put_bytes({sink}, Some(&{value}), {flexible}, false)?;")
         }
         Type::Scalar(..) if null => bail!("a nullable scalar: {}", field.name),
-        Type::Scalar(rust, _) => {
-            let inner = if scope.newtype(field, &field.ty)?.is_some() { ".0" } else { "" };
-            format!("{sink}.{}({value}{inner});", rust.to_lowercase())
-        }
+        Type::Scalar(rust, _) => format!("{sink}.{}({value});", rust.to_lowercase()),
     })
 }
 
@@ -124,9 +116,6 @@ fn put_element(scope: &Scope<'_>, field: &Field, element: &Type) -> Result<Strin
         Type::String => format!("|out, item| {{ wire::put_string(out, Some(item), {flexible}, false) }}"),
         Type::Bytes => format!("|out, item| {{ wire::put_bytes(out, Some(item), {flexible}, false) }}"),
         Type::Array(_) => bail!("an array of arrays: {}", field.name),
-        Type::Scalar(rust, _) if scope.newtype(field, element)?.is_some() => {
-            format!("|out, item| wire::put_{rust}(out, &item.0)")
-        }
         Type::Scalar(rust, _) => format!("wire::put_{}", rust.to_lowercase()),
     })
 }
