@@ -18,8 +18,8 @@ def pair(new_broker):
     return source, destination
 
 
-def states(result: dict) -> dict[str, str]:
-    return {row["topic"]: row["state"] for row in result["mirrors"][0]["partitions"]}
+def states(mirrors: list[dict]) -> dict[str, str]:
+    return {row["topic"]: row["state"] for row in mirrors[0]["partitions"]}
 
 
 def test_moves_to_a_new_cluster_when_each_step_is_confirmed(pair):
@@ -29,7 +29,8 @@ def test_moves_to_a_new_cluster_when_each_step_is_confirmed(pair):
     created = ottla.run("mirror", "create", "main", "--source", source.bootstrap, *QUICK).stdout
     assert "`ottla mirror describe main --watch`, and cut over with `ottla mirror cutover main`" in created
     assert source.bootstrap in ottla.run("mirrors", "ls").stdout
-    assert states(ottla.json("mirror", "describe", "main", "--watch")) == {"orders": "MIRRORING", "logs": "MIRRORING"}
+    described = ottla.json("mirror", "describe", "main", "--watch")
+    assert states(described["mirrors"]) == {"orders": "MIRRORING", "logs": "MIRRORING"}
     assert "Did you mean main?" in ottla.error("mirror", "describe", "mian")
     assert "Use `ottla mirror cutover main` first" in ottla.error("mirror", "delete", "main", "--yes")
 
@@ -49,7 +50,7 @@ def test_moves_to_a_new_cluster_when_each_step_is_confirmed(pair):
     assert "deletes the settings" in ottla.run("mirror", "delete", "main", "--dry-run").stdout
     assert set(states(ottla.json("mirror", "list")).values()) == {"STOPPED"}
     ottla.run("mirror", "delete", "main", "--yes")
-    assert ottla.json("mirror", "list") == {"mirrors": []}
+    assert ottla.json("mirror", "list") == []
 
 
 def test_previews_the_loss_when_failing_back(pair, tmp_path):

@@ -143,7 +143,7 @@ async fn run(action: &str, options: &ParsedOptions, console: &mut Console) -> Re
     let file = value("mirror-config")?;
     let is_healthy = match action {
         "describe" => return mirror.describe(options.has("failed"), options.has("watch")).await,
-        "list" => mirror.list().await?,
+        "list" => return mirror.list().await,
         "create" => mirror.configure(file, Values::new(), MirrorChange::Create).await?,
         "alter" => mirror.configure(file, Values::new(), MirrorChange::Alter).await?,
         "pause" => mirror.set_state("Paused", MirrorChange::Pause).await?,

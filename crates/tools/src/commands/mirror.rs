@@ -54,7 +54,7 @@ pub(super) async fn run(command: &Command, connection: &Connection, output: &mut
 async fn perform(command: &Command, mirror: &mut MirrorCommand<'_>) -> Result<bool> {
     let is_healthy = match command {
         Command::Describe { failed, watch, .. } => return mirror.describe(*failed, *watch).await,
-        Command::List => mirror.list().await?,
+        Command::List => return mirror.list().await,
         Command::Create(it) => {
             mirror.configure(it.file.as_deref(), it.values(), MirrorChange::Create).await?
         }

@@ -32,15 +32,20 @@ fn is_healthy(mirror: &Status) -> bool {
 }
 
 impl MirrorCommand<'_> {
+    /// Prints all mirrors. Their JSON is an array, as that of the other commands that list something.
     pub(crate) async fn list(&mut self) -> Result<bool> {
-        let mut table = Table::new(self.describe_all().await?);
+        let mirrors = self.describe_all().await?;
+        if self.is_json {
+            let array = self.mirrors_json(&mirrors, false);
+            self.console.line(format_args!("{array:#}"));
+            return Ok(true);
+        }
+        let mut table = Table::new(mirrors);
         table.fitted_column("MIRROR", |it| it.name.clone());
         table.fitted_column("TOPICS", |it| it.topics.len().to_string());
         table.fitted_column("CLUSTER-ID", |it| it.cluster_id.clone());
         table.column("BOOTSTRAP-SERVERS", Width::Unpadded, |it| it.servers.clone());
-        if !self.is_json {
-            table.print(self.console);
-        }
+        table.print(self.console);
         Ok(true)
     }
 
@@ -116,6 +121,14 @@ impl MirrorCommand<'_> {
     }
 
     pub(super) fn print_json(&mut self, mirrors: &[Status], only_failed: bool) {
+        let mut result = json!({ "mirrors": self.mirrors_json(mirrors, only_failed) });
+        if let Some(comparison) = &self.comparison {
+            result["comparison"] = comparison::to_json(comparison);
+        }
+        self.console.line(format_args!("{result:#}"));
+    }
+
+    fn mirrors_json(&self, mirrors: &[Status], only_failed: bool) -> Value {
         let mirrors = mirrors.iter().map(|mirror| {
             let reword = |text: &str| (self.reword)(text, &mirror.name);
             let texts = |is_error| {
@@ -136,11 +149,7 @@ impl MirrorCommand<'_> {
                 "notes": texts(false),
             })
         });
-        let mut result = json!({ "mirrors": Value::from_iter(mirrors) });
-        if let Some(comparison) = &self.comparison {
-            result["comparison"] = comparison::to_json(comparison);
-        }
-        self.console.line(format_args!("{result:#}"));
+        Value::from_iter(mirrors)
     }
 }
 
