@@ -47,7 +47,7 @@ def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
         ("/groups", {}, "readers"),
         ("/groups/show", {"group": "readers"}, "No leader answers for single-1"),
         ("/transactions", {}, "No answer from broker 3"),
-        ("/brokers", {}, "down or behind"),
+        ("/brokers", {}, "not caught up"),
         ("/brokers/balance", {}, "Broker 3 is down"),
     ]:
         assert tab.open(path, **query) == 200 and words in tab.text, tab.text

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 /// Time between two requests.
 const POLL: Duration = Duration::from_millis(100);
-/// Number of requests after which a voter counts as down or behind.
+/// Number of requests after which a voter counts as not caught up.
 const POLLS: usize = 30;
 /// Like [`POLLS`], but for a silent voter. It gets a few polls because it may have just started, or the
 /// leader may be new.

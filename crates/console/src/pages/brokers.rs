@@ -159,7 +159,7 @@ fn voters(quorum: &Quorum) -> Html {
                 td {
                     @if voter.id == quorum.leader { (html::badge(Tone::Good, "active controller")) }
                     @else if voter.current { (html::badge(Tone::Plain, "follower")) }
-                    @else { (html::badge(Tone::Warn, "down or behind")) }
+                    @else { (html::badge(Tone::Warn, "not caught up")) }
                 }
                 td.n { (number(voter.lag)) }
             }

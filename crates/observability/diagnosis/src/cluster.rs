@@ -162,8 +162,9 @@ fn of_quorum(snapshot: &ClusterSnapshot) -> Vec<Finding> {
             true => "It is running, so check its log, its disk and its network.",
             false => "Start it if it is stopped, and otherwise check its network.",
         };
-        Finding::new(Warning, "voter behind", format!("Voter {id} of the quorum is down or behind."))
-            .remedy(&format!("{remedy} Stop no other controller meanwhile."))
+        let mixed = "All voters must run the same program, Kafka or Ottla.";
+        Finding::new(Warning, "voter behind", format!("Voter {id} of the quorum is not caught up."))
+            .remedy(&format!("{remedy} {mixed} Stop no other controller meanwhile."))
     };
     match &snapshot.controllers {
         QuorumState::Known(quorum) => {

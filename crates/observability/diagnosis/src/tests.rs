@@ -285,3 +285,15 @@ fn advises_no_start_when_the_node_is_running() {
     snapshot.network.push(NodeView { id: 1, ..NodeView::default() });
     assert_eq!(advise_start(&snapshot), [""; 0]);
 }
+
+/// A voter that runs Kafka among voters of Ottla looks like one that is down.
+#[test]
+fn names_an_unfinished_switch_when_a_voter_does_not_catch_up() {
+    let mut snapshot = with_broker_down("aaa");
+    let voters = vec![Voter { id: 1, lag: 9, current: false }];
+    snapshot.controllers = QuorumState::Known(Quorum { leader: 2, voters });
+    let findings = Diagnosis::of(&snapshot).cluster;
+    let finding = findings.iter().find(|it| it.kind == "voter behind").expect("a finding");
+    assert_eq!(finding.evidence, "Voter 1 of the quorum is not caught up.");
+    assert!(finding.remedy.contains("Kafka or Ottla"), "{}", finding.remedy);
+}

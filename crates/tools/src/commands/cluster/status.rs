@@ -133,7 +133,7 @@ impl Status {
         if let Some(Quorum { leader, voters }) = &self.quorum {
             let voters = few(voters.iter().map(|voter| match voter.current {
                 true => voter.id.to_string(),
-                false => format!("{} (down or behind)", voter.id),
+                false => format!("{} (not caught up)", voter.id),
             }));
             output.line(format_args!("Quorum:     leader {leader}, voters {voters}"));
         }
