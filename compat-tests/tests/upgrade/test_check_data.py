@@ -3,6 +3,7 @@
 import os
 import random
 import shutil
+import struct
 
 import pytest
 
@@ -100,6 +101,23 @@ def test_warns_when_segments_are_missing_or_truncated(new_cluster):
     for segment in node.segments("compacted"):
         segment.unlink()
     finds(gap, "compacted-0 lacks the offsets from 0 to 3")
+
+
+def test_refuses_a_controller_when_its_snapshot_ends_within_a_batch(new_cluster):
+    node = new_cluster("1").start().nodes[1]
+    node.terminate()
+    [segment] = node.segments("__cluster_metadata")
+    rest = segment.read_bytes()
+    while True:
+        base, length, epoch, last_offset_delta = struct.unpack_from(">qii7xi", rest)
+        if last_offset_delta > 0:
+            break
+        rest = rest[12 + length :]
+    # Only the name of a snapshot says where it ends, so any snapshot will do.
+    snapshot = min(node.data.rglob("*.checkpoint"))
+    shutil.copy(snapshot, segment.with_name(f"{base + 1:020}-{epoch:010}.checkpoint"))
+    errors, _ = check_data(node)
+    assert has_each(errors, f"ends within a batch, at offset {base + 1},"), errors
 
 
 @pytest.mark.parametrize("release, is_named", [("3.9", True), ("4.0", False)])

@@ -23,6 +23,8 @@ struct ReplayedMetadata {
     quorum: Membership,
     /// First offset that was not read.
     end: Offset,
+    /// The end offset of the snapshot, if it lies within a batch.
+    end_within_batch: Option<Offset>,
 }
 
 /// Checks the metadata, as far as it can be read. Returns the configuration with the dynamic configs applied,
@@ -53,7 +55,12 @@ pub(super) fn check(static_config: &BrokerConfig, findings: &mut Findings) -> (B
             replayed.end
         ));
     }
-    let ReplayedMetadata { image, quorum, end } = &replayed;
+    if static_config.is_controller
+        && let Some(offset) = replayed.end_within_batch
+    {
+        findings.errors.push(format!("{}: {}", dir.display(), RaftError::SnapshotWithinBatch { offset }));
+    }
+    let ReplayedMetadata { image, quorum, end, .. } = &replayed;
     findings.errors.extend(unsupported_features(image));
     let level = image.feature_level(feature::METADATA_VERSION);
     findings.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
@@ -112,6 +119,9 @@ impl ReplayedMetadata {
             return Err(RaftError::Gap { from: self.end, to: header.base_offset });
         }
         if header.next_offset() > self.end {
+            if header.base_offset < self.end {
+                self.end_within_batch = Some(self.end);
+            }
             self.apply(batch)?;
             self.end = header.next_offset();
         }
