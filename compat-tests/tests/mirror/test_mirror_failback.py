@@ -157,14 +157,46 @@ def test_sets_topics_aside_on_all_replicas_when_one_is_offline(new_broker, new_c
     until("the offset", lambda: (40, "") in [mirroring.committed(node, "readers", "events") for node in main.brokers])
 
 
-def forked(pair, config: dict[str, str] | None = None) -> tuple:
-    """Returns two clusters that share ten records, after a cutover, and the mirror for the failback."""
+def forked(pair, config: dict[str, str] | None = None, topics: tuple[str, ...] = ("orders",)) -> tuple:
+    """Returns two clusters that share ten records per topic, after a cutover, and the mirror for the failback."""
     main, standby = pair()
-    filled(main, "orders")
+    for topic in topics:
+        filled(main, topic)
     forth = Mirror(main, standby).create()
-    until_copied(main, standby, "orders")
+    for topic in topics:
+        until_copied(main, standby, topic)
     forth.run("--stop")
     return main, standby, Mirror(standby, main, "back").create(config)
+
+
+@pytest.mark.parametrize("remedy", ["reset", pytest.param("accept", marks=pytest.mark.long)])
+def test_refuses_the_cutover_when_a_group_may_have_lost_its_output(pair, remedy):
+    main, standby, back = forked(pair, topics=("orders", "invoices"))
+    # The standby never sees this group, nor its output.
+    tiering.fill(main, "invoices", 5, size=50)
+    commit(main, "billing", "orders", 10)
+    output = back.run(*START, code=NEEDS_ATTENTION)
+    assert "orders: the logs agree" in output and "invoices: the logs differ" in output
+    back.run("--recover")
+    until_copied(standby, main, "invoices")
+    assert '"billing" has offsets from before the failback' in back.run("--stop", "--drain", code=ERROR)
+    assert write(main, "orders")[0] == POLICY_VIOLATION
+
+    if remedy == "reset":
+        commit(main, "billing", "orders", 5)
+        back.run("--stop", "--drain")
+    else:
+        back.run("--stop", "--drain", "--accept", "groups")
+    until_committed(main, "billing", "orders", 5 if remedy == "reset" else 10)
+
+
+@pytest.mark.long
+def test_keeps_a_group_that_the_source_lacks_when_all_logs_agree(pair):
+    main, _, back = forked(pair)
+    commit(main, "readers", "orders", 10)
+    back.run(*START)
+    back.run("--stop", "--drain")
+    until_committed(main, "readers", "orders", 10)
 
 
 @pytest.mark.long

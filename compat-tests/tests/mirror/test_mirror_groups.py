@@ -270,6 +270,30 @@ def test_refuses_a_planned_cutover_when_a_queue_would_repeat_jobs(pair, source_k
 
 
 @pytest.mark.long
+def test_refuses_a_failback_when_a_queue_may_have_lost_its_output(pair):
+    main, standby = pair(QUEUES, QUEUES)
+    for topic in ("jobs", "out"):
+        filled(main, topic, 10)
+    forth = Mirror(main, standby).create()
+    for topic in ("jobs", "out"):
+        until_copied(main, standby, topic)
+    forth.run("--stop")
+    # The standby never sees this group, nor its output.
+    workers = ShareGroup(client_of(main, "jobs"), "workers")
+    work(workers, 0, 9)
+    tiering.fill(main, "out", 5, size=50)
+    back = Mirror(standby, main, "back").create()
+    back.run("--start", "--topics", ".*", code=mirroring.NEEDS_ATTENTION)
+    back.run("--recover")
+    until_copied(standby, main, "out")
+    assert '"workers" has offsets from before the failback' in back.run("--stop", "--drain", code=mirroring.ERROR)
+
+    assert workers.alter_offsets("jobs", {0: 0}) == 0
+    back.run("--stop", "--drain")
+    work(workers, 0, 9)
+
+
+@pytest.mark.long
 def test_holds_a_start_offset_back_and_keeps_the_progress_of_local_workers(pair):
     source, destination = pair(QUEUES, QUEUES)
     output = tiering.History(source, filled(source, "out", 0))

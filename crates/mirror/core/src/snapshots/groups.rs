@@ -9,7 +9,7 @@ use std::{
 use ottla_types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::{Snapshot, Snapshots};
-use crate::{GroupState, GroupStatus};
+use crate::{GroupState, GroupStatus, Note, compare::DifferenceKind};
 
 /// Where a group continues in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,6 +130,31 @@ impl Snapshots {
     pub fn has_progress(&self, local: &LocalPositions) -> bool {
         let mut copied = local.iter().filter(|(_, (_, origin))| *origin == PositionOrigin::Mirror);
         copied.any(|(at, (it, _))| self.log(at).is_some_and(|log| it.offset > log.log_start))
+    }
+
+    /// Returns a difference for each topic in which a group has a position from before a failback that the
+    /// source cannot replace, because it has none. `shard` is the group's partition of `__consumer_offsets`.
+    ///
+    /// If the group's output was in a topic that has been copied anew, it would skip the input for that
+    /// output. Only the operator can resolve this, because no request tells where a group writes.
+    pub fn stale_positions(&self, shard: i32, id: &str, local: &LocalPositions) -> BTreeSet<Note> {
+        let Some(newest) = self.newest().filter(|it| it.shards.contains(&shard)) else {
+            return BTreeSet::new();
+        };
+        let stale = local.iter().filter(|(at, (position, origin))| {
+            *origin == PositionOrigin::BeforeStart
+                && position.offset > self.log(at).map_or(0, |log| log.log_start)
+                && newest.position(id, at).is_none()
+        });
+        let note = |topic: &str| {
+            let text = format!(
+                "the group {id:?} has offsets from before the failback that the source lacks, so it skips \
+                 input if its output was in a topic that was set aside or deleted here. Reset its offsets \
+                 here, or delete the group"
+            );
+            Note::difference(DifferenceKind::Groups, Some(topic), &text)
+        };
+        stale.map(|(at, _)| note(&at.topic)).collect()
     }
 
     /// Returns the state of a group in each of its topics. Without any snapshot, as after a restart while the

@@ -1,7 +1,7 @@
 //! Tests of the rule that offsets wait for the records that were written before them.
 
 use super::*;
-use crate::{GroupState, GroupStatus, MirrorProblem};
+use crate::{GroupState, GroupStatus, MirrorProblem, compare::DifferenceKind};
 
 fn at(topic: &str) -> TopicPartition {
     TopicPartition::new(topic, 0)
@@ -175,6 +175,27 @@ fn replaces_a_local_commit_only_when_it_precedes_the_failback() {
         let status = coordinator.status();
         assert_eq!((status.state, status.has_own_offsets), (GroupState::Local, differs));
     }
+}
+
+#[test]
+fn names_a_position_from_before_the_failback_when_the_source_has_none() {
+    let kinds = |offset, origin, taken: &Snapshot| {
+        let mut coordinator = Coordinator::with(offset, origin);
+        coordinator.run(logs(&[("in", 1000)]), Some(taken.clone()));
+        let notes = coordinator.snapshots.stale_positions(0, "app", &coordinator.local);
+        Vec::from_iter(notes.into_iter().map(|note| note.kind))
+    };
+    let no_group = Snapshot { shards: [0].into(), ..Snapshot::default() };
+    let no_position = Snapshot { shards: [0].into(), ..snapshot(-1, &[("in", 1000)]) };
+    for taken in [&no_group, &no_position] {
+        assert_eq!(kinds(7, PositionOrigin::BeforeStart, taken), [Some(DifferenceKind::Groups)]);
+        assert!(kinds(0, PositionOrigin::BeforeStart, taken).is_empty(), "the log start skips nothing");
+        assert!(kinds(7, PositionOrigin::Client, taken).is_empty(), "the operator has reset it");
+    }
+    let known = Snapshot { shards: [0].into(), ..snapshot(5, &[("in", 1000)]) };
+    assert!(kinds(7, PositionOrigin::BeforeStart, &known).is_empty());
+    // The source has not listed all groups.
+    assert!(kinds(7, PositionOrigin::BeforeStart, &Snapshot::default()).is_empty());
 }
 
 #[test]

@@ -50,7 +50,11 @@ impl MirrorLink {
         source: Option<&SourceMetadata>,
         report: &mut Status,
     ) {
-        let topics = self.topics().into_iter().filter(|it| it.state.follows_source());
+        let topics = self.topics();
+        // A topic that the mirror has created may replace one that was set aside or deleted here. If a
+        // failback has kept all logs, no group has lost its output.
+        let may_lack_output = topics.iter().any(|it| it.start_epoch.is_none());
+        let topics = topics.into_iter().filter(|it| it.state.follows_source());
         let topics = &topics.map(|it| (it.topic.name.clone(), it)).collect();
         let ids = Vec::from_iter(self.groups_to_store(snapshots, report).await);
         let mut has_progress = false;
@@ -61,6 +65,10 @@ impl MirrorLink {
             for ((id, _), (local, errors)) in ids.iter().zip(join_all(stores).await) {
                 has_progress |= snapshots.has_progress(&local);
                 report.groups.extend(snapshots.statuses(id, &local));
+                if may_lack_output {
+                    let shard = self.context.groups.partition_of(id);
+                    report.notes.extend(snapshots.stale_positions(shard, id, &local));
+                }
                 for (topic, code) in errors {
                     if TEMPORARY.contains(&code) {
                         report.group_partitions.insert(self.context.groups.partition_of(id), false);
@@ -82,10 +90,9 @@ impl MirrorLink {
         let is_led = |shard| report.group_partitions.get(&shard) == Some(&true);
         for (&shard, _) in report.group_partitions.iter().filter(|(_, is_led)| **is_led) {
             let listed = self.context.groups.submit_to(shard, ListGroups::default()).outcome().await;
-            let listed =
-                listed.into_iter().flatten().map(|it| (it.group_id, it.group_type == GroupType::Share));
-            // Start offsets that were reset here look like copied ones, so those of share groups stay.
-            ids.extend(listed.filter(|(id, is_share)| !(*is_share && snapshots.lacks(shard, id))));
+            ids.extend(
+                listed.into_iter().flatten().map(|it| (it.group_id, it.group_type == GroupType::Share)),
+            );
         }
         let groups = snapshots.newest().into_iter().flat_map(|it| &it.groups);
         ids.extend(groups.map(|(id, group)| (id.clone(), group.is_share)));
@@ -106,6 +113,11 @@ impl LocalGroup<'_> {
             return (LocalPositions::new(), [(Arc::default(), ErrorCode::COORDINATOR_NOT_AVAILABLE)].into());
         };
         let mut plan = match snapshots.lacks(self.link.context.groups.partition_of(self.id), self.id) {
+            // Start offsets that were reset here look like copied ones, so those of share groups stay.
+            true if self.is_share => {
+                self.mark_before_start(&mut local);
+                Vec::new()
+            }
             true => Box::pin(self.removals(&local, source)).await,
             false => Vec::from_iter(snapshots.plan(self.id, &local)),
         };
@@ -135,6 +147,17 @@ impl LocalGroup<'_> {
             }
         }
         (local, errors)
+    }
+
+    /// Corrects the origins of a share group that the source lacks. A start offset that was reset, or stored
+    /// in a topic's first leader epoch, looks like a copied one, although it may precede a failback.
+    fn mark_before_start(&self, local: &mut LocalPositions) {
+        for (at, (_, origin)) in local {
+            let has_existed = self.topics.get(&at.topic).is_some_and(|it| it.start_epoch.is_some());
+            if has_existed && *origin == PositionOrigin::Mirror {
+                *origin = PositionOrigin::BeforeStart;
+            }
+        }
     }
 
     /// Returns the positions that remove the offsets of a group which the source does not list, provided that
