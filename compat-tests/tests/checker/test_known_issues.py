@@ -7,7 +7,9 @@ from harness import settings
 
 PAGE = (settings.CHECKOUT / "docs/known-issues.md").read_text()
 ROADMAP = (settings.CHECKOUT / "docs/roadmap.md").read_text()
-OLD_TABLE = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text().partition("\n## Entries added since")[0]
+TABLES = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text()
+OLD_TABLE = TABLES.partition("\n## Entries added since")[0]
+NEXT_ID = int(re.search(r"The next free id is OT-(\d+)", PAGE)[1])
 
 #: All severities except the lowest.
 SERIOUS = ["Data loss", "Security", "Outage"]
@@ -31,10 +33,19 @@ def severity(text: str) -> str:
     return text.partition(":")[0].removeprefix("**")
 
 
+def open_ids() -> list[int]:
+    """Returns the ids of the entries in the known issues and in the roadmap."""
+    return [number for number, _, _ in bugs()] + [int(number) for number in re.findall(r"\*\*OT-(\d+)\*\*", ROADMAP)]
+
+
+def row_ids(table: str) -> list[int]:
+    return [int(number) for number in re.findall(r"^\| OT-(\d+) \|", table, re.M)]
+
+
 def test_ids_are_unique_and_below_the_next_one():
-    ids = [number for number, _, _ in bugs()] + [int(number) for number in re.findall(r"\*\*OT-(\d+)\*\*", ROADMAP)]
+    ids = open_ids()
     assert [number for number, count in Counter(ids).items() if count > 1] == []
-    assert max(ids) < int(re.search(r"The next free id is OT-(\d+)", PAGE)[1])
+    assert max(ids) < NEXT_ID
 
 
 def test_each_bug_has_a_severity_and_a_workaround():
@@ -48,7 +59,12 @@ def test_introduction_links_to_exactly_the_serious_bugs():
 
 
 def test_table_has_each_old_row_once():
-    assert [int(number) for number in re.findall(r"^\| OT-(\d+) \|", OLD_TABLE, re.M)] == list(range(1, OLD_ROWS + 1))
+    assert row_ids(OLD_TABLE) == list(range(1, OLD_ROWS + 1))
+
+
+def test_each_id_has_an_entry_or_a_row():
+    """An entry that leaves the known issues or the roadmap needs a row that gives the reason."""
+    assert sorted(set(range(1, NEXT_ID)) - {*open_ids(), *row_ids(TABLES)}) == []
 
 
 def test_old_rows_keep_the_severity_of_the_table():
