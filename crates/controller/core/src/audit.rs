@@ -40,7 +40,7 @@ pub(crate) fn describe(state: &State, cause: &AuditCause, records: &[MetadataEnt
         records::describe(&state.image, record, &mut changes);
     }
     partitions::describe_new(&state.image, records, &mut changes);
-    partitions::describe_changed(&state.image, cause, records, &mut changes);
+    partitions::describe_changed(state, cause, records, &mut changes);
     let lists = changes.0.into_iter().flat_map(|(event, lists)| repeat(event).zip(lists));
     let is_internal = is_internal(&state.image, records);
     lists.map(|(event, names)| AuditLine { is_internal, ..line(state, cause, event, &names) }).collect()
@@ -111,7 +111,8 @@ fn line(state: &State, cause: &AuditCause, event: Event, names: &FirstFew) -> Au
     let (address, client_id) = client.unzip();
     // In a single-broker cluster, all partitions go offline at each shutdown, which needs no warning.
     let is_outage = event == Event::Offline && state.image.brokers.len() > 1;
-    let is_warning = is_outage || matches!(event, Event::UncleanElection | Event::DirFailed);
+    let is_warning =
+        is_outage || matches!(event, Event::UncleanElection | Event::RecoveryElection | Event::DirFailed);
     AuditLine {
         event: name,
         is_warning,

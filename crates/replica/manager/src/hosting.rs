@@ -182,8 +182,9 @@ impl Hosting {
             std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
-                "Partitions that this broker leads after an unclean election: {}, such as {first}. No available \
-                 replica was known to have all records",
+                "Partitions that this broker leads after an unclean election: {}, such as {first}. This is \
+                 normal after a crash of all replicas. The controller's log says whether the election may have \
+                 discarded committed records",
                 unclean.len()
             );
         }

@@ -24,6 +24,8 @@ pub struct RequestSender {
 enum Reason {
     /// The controller acted on its own, such as on a timer.
     Rule(&'static str),
+    /// The controller compared the logs that the replicas of leaderless partitions have reported.
+    Recovery,
     /// The controller detected something about a broker.
     BrokerObserved(NodeId, &'static str),
     /// A broker's message about itself.
@@ -54,7 +56,7 @@ impl AuditCause {
             Command::Activate | Command::RemoveExpiredTokens => Reason::Rule("tokens have expired"),
             Command::ElectPreferredLeaders => Reason::Rule("auto.leader.rebalance.enable is on"),
             Command::ElectLeaderless => Reason::Rule("the periodic check of offline partitions"),
-            Command::UncleanRecovery => Reason::Rule("the replicas have reported their logs"),
+            Command::UncleanRecovery => Reason::Recovery,
             Command::WriteNoOp => Reason::Rule("the metadata log is idle"),
             Command::FenceStale(id) => {
                 Reason::BrokerObserved(*id, "sent no heartbeat within broker.session.timeout.ms")
@@ -103,6 +105,11 @@ impl AuditCause {
         matches!(self.reason, Reason::AlterPartition(_))
     }
 
+    /// True if the command elects leaders by comparing the logs of the replicas.
+    pub(super) fn is_recovery(&self) -> bool {
+        matches!(self.reason, Reason::Recovery)
+    }
+
     /// Returns the reason for one kind of change. It depends on `event`, because a single heartbeat can cause
     /// changes for several reasons.
     pub(super) fn reason(&self, event: Event) -> String {
@@ -119,6 +126,11 @@ impl AuditCause {
             (Reason::PlainHeartbeat(id), _) => format!("broker {id} sent a heartbeat"),
             (Reason::Broker(id, text) | Reason::BrokerObserved(id, text), _) => format!("broker {id} {text}"),
             (Reason::AlterPartition(id), _) => format!("leader {id} reported its in-sync replicas"),
+            (Reason::Recovery, Event::RecoveryElection) => {
+                "no replica was known to be complete, as after a crash of all, so their logs were compared"
+                    .to_owned()
+            }
+            (Reason::Recovery, _) => "the replicas have reported their logs".to_owned(),
             (Reason::Rule(text), _) => text.to_owned(),
             (Reason::Request(api), _) => format!("{api} request"),
         }
@@ -128,7 +140,9 @@ impl AuditCause {
     pub(super) fn principal(&self, state: &State) -> String {
         match (self.sender(), self.reason) {
             (Some(sender), _) => Escaped(sender.principal.as_str()).to_string(),
-            (None, Reason::Rule(_) | Reason::BrokerObserved(..)) => "the controller".to_owned(),
+            (None, Reason::Rule(_) | Reason::Recovery | Reason::BrokerObserved(..)) => {
+                "the controller".to_owned()
+            }
             (None, Reason::Broker(id, _) | Reason::PlainHeartbeat(id) | Reason::AlterPartition(id)) => {
                 format!("node {id}")
             }

@@ -58,6 +58,9 @@ events! {
     Election: "leader_elected", "Elected a new leader for", PARTITION, "";
     UncleanElection: "unclean_leader_elected", "Elected an unclean leader for", PARTITION,
         ", which may lose records";
+    // Kafka counts this election as unclean too, but it needs no consent (docs/adr/0081).
+    RecoveryElection: "unclean_leader_elected", "Elected the most complete replica of", PARTITION,
+        ", which keeps all committed records that the former in-sync replicas still had";
     Offline: "partition_offline", "Marked", PARTITION, " as offline";
     Online: "partition_online", "Brought", PARTITION, " back online";
     IsrShrunk: "isr_shrunk", "Shrank the in-sync replicas of", PARTITION, "";

@@ -5,6 +5,7 @@ use ottla_types::show_id;
 use super::{AuditCause, ChangesByEvent, Event, QuotedIfNeeded};
 use crate::{
     directories::is_reserved,
+    leadership::ElectionConfig,
     prelude::*,
     reassign::{is_moving, without},
 };
@@ -39,11 +40,13 @@ pub(super) fn describe_new(image: &Image, records: &[MetadataEntry], changes: &m
 /// Describes changed partitions. A decision can have several records for one partition, in which case only
 /// their net effect is described.
 pub(super) fn describe_changed(
-    image: &Image,
+    state: &State,
     cause: &AuditCause,
     records: &[MetadataEntry],
     changes: &mut ChangesByEvent,
 ) {
+    let image = &state.image;
+    let recovery_defaults = cause.is_recovery().then(|| state.default_election_config());
     let mut changed: BTreeMap<(&str, i32), (&Partition, Partition)> = BTreeMap::new();
     for record in records.iter().filter_map(MetadataEntry::record) {
         if let MetadataRecord::PartitionChange(change) = record
@@ -55,6 +58,8 @@ pub(super) fn describe_changed(
         }
     }
     for ((topic, index), (old, new)) in &changed {
+        let is_proven =
+            recovery_defaults.is_some_and(|defaults| is_proven_winner(state, defaults, topic, new.leader));
         let topic = QuotedIfNeeded(topic);
         if old.is_reassignment_canceled() && new.replicas.len() < old.replicas.len() {
             // The cancellation was logged when it was requested.
@@ -77,7 +82,11 @@ pub(super) fn describe_changed(
         }
         let from = old.leader;
         let to = new.leader;
-        match election_event(cause, old, new) {
+        let election = match election_event(cause, old, new) {
+            Some(Event::UncleanElection) if is_proven => Some(Event::RecoveryElection),
+            other => other,
+        };
+        match election {
             None => {}
             Some(event) if !new.has_leader() => {
                 changes.add(event, format_args!("{topic}-{index} (last leader {from})"));
@@ -88,6 +97,14 @@ pub(super) fn describe_changed(
             Some(event) => changes.add(event, format_args!("{topic}-{index} ({from} -> {to})")),
         }
     }
+}
+
+/// True if the reports prove that the leader that a recovery has elected has the most complete log. They need
+/// not if the topic allows unclean elections, and cannot if the leader runs Kafka, which sends no reports.
+fn is_proven_winner(state: &State, defaults: ElectionConfig, topic: &str, leader: NodeId) -> bool {
+    let image = &state.image;
+    image.broker(leader).is_some_and(|broker| broker.runs_ottla())
+        && image.topic(topic).is_some_and(|topic| !state.election_config(defaults, topic).unclean_election)
 }
 
 /// Returns the replicas that moved to another log directory, with the old and the new directory. Neither the
