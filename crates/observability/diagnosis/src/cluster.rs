@@ -237,8 +237,10 @@ pub fn disk_finding(broker: NodeId, disk: &LogDirReport) -> Option<Finding> {
     } else if disk.is_offline {
         new_finding(Critical, "failed").remedy("Replace the disk, and restart the broker.")
     } else if disk.is_full {
-        new_finding(Critical, "full")
-            .remedy("Writes are refused. Lower the retention of large topics, or purge them.")
+        new_finding(Critical, "full").remedy(
+            "Writes are refused. If other files fill the disk, remove them. Otherwise, lower the retention \
+             of large topics, or delete records with `ottla topic trim`.",
+        )
     } else if disk.corrupt_replicas > 0 {
         new_finding(Warning, "corrupt").remedy("The repair needs another running replica. Check the disk.")
     } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {

@@ -84,6 +84,13 @@ fn has_at_most_one_problem_when_the_report_is_full() {
 }
 
 #[test]
+fn names_the_command_and_other_files_when_a_disk_is_full() {
+    let disk = LogDirReport { is_full: true, ..LogDirReport::default() };
+    let remedy = disk_finding(1, &disk).expect("a finding").remedy;
+    assert!(remedy.contains("`ottla topic trim`") && remedy.contains("other files"), "{remedy}");
+}
+
+#[test]
 fn weighs_age_and_motion_when_a_record_waits() {
     for (next, expected) in [
         (NextRecord::Nothing, ["finished"; 3]),
