@@ -166,6 +166,17 @@ def test_logs_nothing_again_when_a_controller_replays(new_cluster):
     assert node.log.count("Broker 1 got 1 replica (once-0)") == 1
 
 
+def test_names_the_setting_when_a_topic_is_created_automatically(new_cluster):
+    [node] = new_cluster("1", overrides={"auto.create.topics.enable": "true"}).start().nodes.values()
+    with Connection(node, source=SOURCE) as client:
+        client.ask("Metadata", 4, {"Topics": [{"Name": "implied"}], "AllowAutoTopicCreation": True})
+    line = (
+        f'INFO Automatically created implied for a Metadata request of client "wire" at {SOURCE}, '
+        "because auto.create.topics.enable is true"
+    )
+    until("the broker's line", lambda: line in node.log)
+
+
 def test_logs_one_line_when_a_tool_throttles_many_topics(new_cluster, tmp_path):
     [node] = new_cluster("1").start().nodes.values()
     names = [f"slow{number}" for number in range(5)]

@@ -9,7 +9,7 @@ use ottla_client::{Error, new_topic};
 use ottla_codec::messages::create_topics_request::CreatableTopic;
 use ottla_coordinator_manager::{InternalTopic, ShareStateClient};
 use ottla_service::spawn_job;
-use ottla_types::{SHARE_STATE_TOPIC, warn_once};
+use ottla_types::{FirstFew, SHARE_STATE_TOPIC, warn_once};
 use tokio::time::timeout;
 
 use super::ControllerForwarder;
@@ -18,6 +18,12 @@ use crate::prelude::*;
 /// Maximum wait for the creation of a coordinator's topic. It is longer than a normal creation, but shorter
 /// than the request timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
+
+/// Maximum bytes of topic names in the log line about a creation. Further topics are only counted.
+const LOGGED_NAME_BYTES: usize = 2000;
+
+/// Maximum number of characters of the client id in that line. A longer id is truncated.
+const LOGGED_CLIENT_ID_CHARS: usize = 256;
 
 impl ControllerForwarder {
     /// Gives `state_client`, through which this broker reaches the share coordinators, a callback that
@@ -61,7 +67,10 @@ impl ControllerForwarder {
         let timeout_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
         match timeout(wait, self.send_for(client, request)).await {
-            Ok(Ok(response)) => self.collect_failures(&response),
+            Ok(Ok(response)) => {
+                log_created(&response, client);
+                self.collect_failures(&response)
+            }
             // The client retries after this error.
             Ok(Err(_)) | Err(_) => {
                 names.into_iter().map(|name| (name, ErrorCode::LEADER_NOT_AVAILABLE)).collect()
@@ -120,6 +129,24 @@ impl ControllerForwarder {
         }
         refused
     }
+}
+
+/// Logs why topics were created, because the controller sees only a CreateTopics request of the client.
+fn log_created(response: &CreateTopicsResponse, client: &RequestContext) {
+    let mut names = FirstFew::new(LOGGED_NAME_BYTES);
+    for topic in response.topics.iter().filter(|topic| ErrorCode(topic.error_code).is_ok()) {
+        names.push(topic.name.as_str());
+    }
+    if names.count() == 0 {
+        return;
+    }
+    let client_id = client.client_id.as_ref().map_or("", StrBytes::as_str);
+    let client_id: String = client_id.chars().take(LOGGED_CLIENT_ID_CHARS).collect();
+    tracing::info!(
+        "Automatically created {names} for a Metadata request of client {client_id:?} at {}, because \
+         auto.create.topics.enable is true",
+        client.peer.ip()
+    );
 }
 
 /// Returns the warning about a topic that could not be created.
