@@ -167,7 +167,7 @@ def test_waits_for_the_operator_when_the_leader_stays_away(new_machines, min_isr
     crash_and_leave_leader_away(machines, numbers)
     follower = machines.nodes[3]
     numbers.assert_no_election(follower)
-    price = f"In {TOPIC}-0, broker 2 is absent; the log of broker 3 ends before offset 20"
+    price = f"In {TOPIC}-0, broker 2 is absent; the log of broker 3 has end offset 20"
     price += ", but is not known to have received all committed records." if min_isr == 1 else "."
     machines.until("the price in the status", lambda: price in str(balancing.run(follower, "status", "--json").json))
     numbers.elect_uncleanly()

@@ -215,17 +215,30 @@ def test_waits_for_the_operator_when_the_journal_is_lost(new_machines, corruptio
 @mounts
 @pytest.mark.parametrize("stop", ["terminate", pytest.param("kill", marks=LONG)])
 def test_restores_records_when_the_lost_journal_is_put_back(new_machines, stop):
-    """The message about the loss tells the operator to stop the broker and restore the files."""
+    """The message about the loss tells the operator to stop the broker and put the journal back."""
     machines, orders = after_power_failure(new_machines, "xfs", 1)
     node = orders.node
     backup = (file := node.data / journal.FILE).read_bytes()
     file.unlink()
     machines.boot()
-    machines.until("a line about the loss", lambda: bit_rot.lines(node, "has lost records", "restore the files"))
+    machines.until("a line about the loss", lambda: bit_rot.lines(node, "has lost records", "put it back"))
     getattr(machines, stop)(node)
     file.write_bytes(backup)
     machines.boot()
     orders.assert_complete()
+
+
+def test_logs_no_error_when_a_lost_journal_was_salvaged(new_cluster):
+    orders = Orders(new_cluster("1").start(), 3)
+    node = orders.node
+    orders.write(2)
+    assert journal.keys(node.data)
+    node.kill()
+    (node.data / journal.FILE).unlink()
+    consent.salvage(node)
+    node.start()
+    until("a line about the salvage", lambda: bit_rot.lines(node, " INFO ", TOPIC, "was salvaged"))
+    assert "has lost records" not in node.log
 
 
 def test_leaves_nothing_to_replay_when_stopped_cleanly(new_cluster):

@@ -89,7 +89,7 @@ def test_waits_when_the_only_replica_has_lost_a_file(tmp_path):
         assert (read(client, "oldest"), read(client, "restored"), read(client, "unclean")) == (ALL, ALL, REST)
         assert (leader(client, node, "elected"), files(node, "elected")) == (-1, before["elected"])
         status = balancing.run(node, "status", "--json").json
-        price = "elected-0, the log of broker 1 ends before offset 18 and is closed (the offsets 5 to 9 are missing)."
+        price = "elected-0, the log of broker 1 has end offset 18 and is closed (the offsets 5 to 9 are missing)."
         assert any(price in problem and ELECTION in problem for problem in status["problems"]), status
         segments = [file for topic in ("oldest", "unclean", *waiting) for file in node.segments(topic)]
         assert status["brokers"][0]["bytes"] == sum(file.stat().st_size for file in segments)
@@ -168,7 +168,7 @@ def test_needs_the_operator_only_when_no_replica_is_whole(tmp_path):
         remove(last, "alone", 1)
         machines.boot()
         assert read(client, "everywhere") == LATER
-        extent = f"ends before offset {len(ALL)} and is closed (the offsets 5 to 9 are missing)"
+        extent = f"has end offset {len(ALL)} and is closed (the offsets 5 to 9 are missing)"
         warning = machines.until_logged(last, "Partitions without a leader", "alone-0", extent)
         assert leader(client, last, "alone") == -1
         run(last, re.search("`(.+)`", warning)[1])

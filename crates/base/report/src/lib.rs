@@ -187,7 +187,7 @@ pub struct LeaderlessReplica {
     pub partition: i32,
     /// The unavailable brokers among those that host the partition's replicas.
     pub absent: Vec<i32>,
-    /// A description of this broker's log, such as `ends before offset 120`.
+    /// A description of this broker's log, such as `has end offset 120`.
     pub log: String,
 }
 

@@ -110,11 +110,26 @@ fn leaderless(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
             by_partition.entry(replica.rank()).or_default().push((broker, replica));
         }
     }
-    by_partition.into_iter().take(MAX_LEADERLESS_REPLICAS).map(|((_, topic, index), replicas)| {
-        let logs = replicas.iter().map(|(broker, it)| format!("the log of broker {broker} {}", it.log));
+    let mut last_reason = String::new();
+    by_partition.into_iter().take(MAX_LEADERLESS_REPLICAS).map(move |((_, topic, index), replicas)| {
+        let logs = replicas.iter().map(|(broker, it)| {
+            format!("the log of broker {broker} {}", without_repeated_reason(&it.log, &mut last_reason))
+        });
         let absent = replicas[0].1.absent.iter().map(|broker| format!("broker {broker} is absent"));
         format!(" In {topic}-{index}, {}.", Vec::from_iter(absent.chain(logs)).join("; "))
     })
+}
+
+/// Shortens the description of a closed log if its reason, which is in parentheses, equals `last_reason`.
+/// Otherwise a lost journal, which closes many logs, would be explained for each of them.
+pub(crate) fn without_repeated_reason(log: &str, last_reason: &mut String) -> String {
+    let parts = log.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')'));
+    let Some((reason, _)) = parts else { return log.to_owned() };
+    if reason == last_reason.as_str() {
+        return log.replacen(reason, "for the same reason", 1);
+    }
+    reason.clone_into(last_reason);
+    log.to_owned()
 }
 
 /// Finds the placements that would not survive the loss of a rack.

@@ -91,6 +91,16 @@ fn names_the_command_and_other_files_when_a_disk_is_full() {
 }
 
 #[test]
+fn gives_a_reason_once_when_it_closes_several_logs() {
+    let mut last_reason = String::new();
+    let logs = ["is closed (no journal)", "is open", "is closed (no journal), but", "is closed (a gap)"];
+    assert_eq!(
+        logs.map(|log| partitions::without_repeated_reason(log, &mut last_reason)),
+        ["is closed (no journal)", "is open", "is closed (for the same reason), but", "is closed (a gap)"]
+    );
+}
+
+#[test]
 fn weighs_age_and_motion_when_a_record_waits() {
     for (next, expected) in [
         (NextRecord::Nothing, ["finished"; 3]),

@@ -33,7 +33,7 @@ pub struct WaitingReplica {
     pub name: TopicPartition,
     /// The brokers that have a replica of the partition but are not active.
     pub absent: Vec<NodeId>,
-    /// The extent of this broker's log, such as `ends before offset 120`. Electing this replica would discard
+    /// The extent of this broker's log, such as `has end offset 120`. Electing this replica would discard
     /// all other records.
     pub log: String,
 }
@@ -143,13 +143,13 @@ fn extent(report: &LogReport, problem: Option<String>) -> String {
     let LogReport { start, end, .. } = report;
     match (report.loss, problem) {
         (Some(LogLoss::Closed { end, .. }), Some(problem)) => {
-            format!("ends before offset {end} and is closed ({problem})")
+            format!("has end offset {end} and is closed ({problem})")
         }
-        (Some(LogLoss::Closed { end, .. }), None) => format!("ends before offset {end} and was salvaged"),
+        (Some(LogLoss::Closed { end, .. }), None) => format!("has end offset {end} and was salvaged"),
         (Some(LogLoss::Start { .. }), _) => {
-            format!("ends before offset {end} and has lost the offsets before {start}")
+            format!("has end offset {end} and has lost the offsets before {start}")
         }
-        (Some(_), _) => format!("ends before offset {end} and has lost its later records"),
-        (None, _) => format!("ends before offset {end}"),
+        (Some(_), _) => format!("has end offset {end} and has lost its later records"),
+        (None, _) => format!("has end offset {end}"),
     }
 }

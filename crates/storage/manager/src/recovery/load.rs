@@ -186,8 +186,22 @@ pub(crate) fn load_one(
         } else {
             "an earlier startup found them missing".to_owned()
         };
-        report_loss(shared, location, loss, &problem);
+        let remedy = if examined.journal == JournalUse::Lost && loss.is_closed() {
+            ". If you still have the file ottla-journal, stop the broker and put it back"
+        } else {
+            ""
+        };
+        if new_loss.is_none() && loss.gap().is_some() && !loss.lacks_end() {
+            // An operator has accepted this loss, so it is no longer an error.
+            tracing::info!(
+                "{partition} was salvaged, which has given up any records that it had lost. If another replica \
+                 leads, that replica's log replaces this one"
+            );
+        } else {
+            report_loss(shared, location, loss, &problem, remedy);
+        }
         if loss.is_closed() {
+            let problem = problem + remedy;
             let closed =
                 Some(Box::new(ClosedLogInfo { end: state.end_of_files(), size: state.size(), problem }));
             state = LogState { closed, ..LogState::empty(0, shared.clock.wall().0) };
@@ -218,7 +232,7 @@ pub(crate) fn load_one(
     Ok(LoadReport { logs: 1, ..examined.report })
 }
 
-fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, problem: &str) {
+fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, problem: &str, remedy: &str) {
     let consequence = match loss {
         LogLoss::Start { .. } => {
             "The log now starts at a later offset. If the leader has the missing records, this replica \
@@ -233,7 +247,7 @@ fn report_loss(shared: &SharedDir, location: &LogLocation, loss: LogLoss, proble
     };
     let path = location.path(shared);
     tracing::error!(
-        "{} has lost records: {problem} in {}. {consequence}",
+        "{} has lost records: {problem} in {}{remedy}. {consequence}",
         location.partition,
         path.display()
     );
