@@ -47,7 +47,7 @@ impl fmt::Display for Operation {
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// A system call failed.
-    #[error("cannot {op} {}: {source}", path.display())]
+    #[error("cannot {op} {}: {source}{}", path.display(), remedy_for(source))]
     Io {
         /// The attempted operation.
         op: Operation,
@@ -236,6 +236,15 @@ impl StorageError {
     }
 }
 
+/// Returns the remedy that follows an error of the operating system in a message, or else an empty string.
+fn remedy_for(error: &io::Error) -> &'static str {
+    if error.raw_os_error() == Some(rustix::io::Errno::ACCESS.raw_os_error()) {
+        ": the log dir and everything in it must belong to the user that runs the broker, and be writable"
+    } else {
+        ""
+    }
+}
+
 /// Returns `None` in place of the error that a file or directory does not exist.
 pub(crate) fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
@@ -260,4 +269,18 @@ pub enum ReadError {
     /// The disk failed, or the log is corrupt.
     #[error(transparent)]
     StorageError(#[from] StorageError),
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn names_the_owner_only_when_permission_is_denied() {
+        let message = |errno: Errno| StorageError::os(Operation::Open, "/data/.lock")(errno).to_string();
+        assert!(message(Errno::ACCESS).contains("must belong to the user that runs the broker"));
+        assert!(message(Errno::IO).ends_with("(os error 5)"));
+    }
 }

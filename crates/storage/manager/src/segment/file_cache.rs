@@ -108,7 +108,7 @@ impl FileCache {
                 return Ok(Arc::clone(file));
             }
             let path = path();
-            let op = if create { "create".into() } else { Operation::Open };
+            let op = if create { "open or create".into() } else { Operation::Open };
             let file =
                 self.with_descriptor_retry(|| open(&path, create).map_err(StorageError::io(op, &path)))?;
             let file = Arc::new(file);
