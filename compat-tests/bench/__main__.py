@@ -1,7 +1,7 @@
 """Compares Ottla with Apache Kafka or with another Ottla. The same client measures each target in turn.
 
   scripts/bench                              one node, compared with Kafka
-  scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
+  scripts/bench cluster --publish            three nodes; writes the table into results.md and the manual
   scripts/bench --against OLD --scale 0.2    this checkout against another binary, with a fifth of the load
   scripts/bench --rows latency --rounds 1    one group of rows, once
   scripts/bench cloud-node                   one node with a network disk; needs root
@@ -23,6 +23,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from bench import client, publish, system, table
@@ -53,7 +54,7 @@ def parse() -> argparse.Namespace:
     others = parser.add_mutually_exclusive_group()
     others.add_argument("--targets", type=some_of(TARGETS), help=f"of {', '.join(TARGETS)} (default: ottla,kafka)")
     others.add_argument("--against", type=Path, metavar="BINARY", help="compares with this Ottla instead of Kafka")
-    others.add_argument("--publish", action="store_true", help="writes the table and the chart into docs/")
+    others.add_argument("--publish", action="store_true", help="updates the published tables and the chart")
     args = parser.parse_args()
     if args.rounds < 1 or args.jobs < 1 or args.scale <= 0:
         parser.error("--rounds, --jobs and --scale must be above 0")
@@ -90,12 +91,13 @@ def variant(text: str) -> Target:
 def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, seen: table.Values) -> list[str]:
     """Adds the values of all rounds to `seen`, and returns the failures."""
     failures = []
+    began = time.monotonic()
     for number in range(1, args.rounds + 1):
         for group in groups:
             # The order alternates, because a target can leave pending disk work that slows down the next one.
             for target in targets if number % 2 else reversed(targets):
                 step = f"round {number}/{args.rounds}: {group}, {target.name}"
-                say(step)
+                say(f"[{(time.monotonic() - began) / 60:.1f} min] {step}")
                 try:
                     GROUPS[group](Run(target, args.scale, number, seen, args.faults, args.jobs, args.publish))
                 except (subprocess.SubprocessError, AssertionError, NoCgroups, NoDisks, NoNetwork) as error:

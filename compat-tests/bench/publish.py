@@ -1,4 +1,4 @@
-"""Writes the table of a suite into results.md, and an excerpt and the chart into docs/."""
+"""Writes the table of a suite into results.md, and for a main suite, an excerpt and the chart into docs/."""
 
 import datetime
 import os
@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from bench import chart, system
-from bench.rows import KAFKA_VERSIONS
+from bench.rows import KAFKA_VERSIONS, MAIN_SUITES
 from bench.run import KAFKA_VERSION
 from bench.table import Values
 from harness import settings
@@ -59,12 +59,13 @@ def excerpt(text: str, page: str) -> str:
 
 
 def write(suite: str, origin: str, text: str, seen: Values) -> None:
-    """Replaces the text between the suite's marks on both pages. Draws the chart if the suite has its rows."""
+    """Replaces the text between the suite's marks. Draws the chart if the suite has its rows."""
     rounds = max(number for by in seen.values() for values in by.values() for number, _ in values)
     version = KAFKA_VERSIONS.get(suite, KAFKA_VERSION)
     mark, text = f"scripts/bench {suite}", f"Kafka {version}, rounds: {rounds}. {text}"
     replace(RESULTS, mark, text)
-    replace(PAGE, mark, excerpt(text, PAGE.read_text()))
+    if suite in MAIN_SUITES:
+        replace(PAGE, mark, excerpt(text, PAGE.read_text()))
     if chart.ROWS.keys() <= seen.keys():
         medians = {row: {name: statistics.median(of.values()) for name, of in seen[row].items()} for row in chart.ROWS}
         PAGE.with_suffix(".svg").write_text(chart.svg(medians, f"Kafka {KAFKA_VERSION}. {origin}"))

@@ -69,7 +69,7 @@ GROUPS = {
     "registry-checks": schemas.checks,
 }
 
-#: The groups of each table in docs/benchmarks.md.
+#: The groups of each table in results.md.
 SUITES = {
     "node": [
         "start",
@@ -82,9 +82,11 @@ SUITES = {
         "many-groups",
         "partitions",
     ],
-    "cluster": ["cluster", "cluster-partitions"],
     "cloud-node": ["cloud-perf-tools", "cloud-small-producers", "cloud-syncs", "cloud-first-read"],
-    "cloud": ["cloud-mix", "cloud-failover", "cloud-always", "idle-partitions"],
+    "cluster": ["cluster"],
+    "cloud": ["cloud-mix"],
+    "cloud-always": ["cloud-always"],
+    "partitions": ["cluster-partitions", "cloud-failover", "idle-partitions"],
     "network": ["network"],
     "transactions": ["transactions", "transactional-ids"],
     "groups": ["rebalances", "large-group"],
@@ -94,5 +96,8 @@ SUITES = {
     "mirrors": ["mirror-cost", "mirror-distant", "mirror-cutover"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }
+#: The suites that the manual and the README quote. They must all be published at the same commit, which is practical
+#: only because they take less than two hours together.
+MAIN_SUITES = ("node", "cloud-node", "cluster", "cloud")
 #: The suites that need a certain version of Kafka.
 KAFKA_VERSIONS = {"tiered": tiered.KAFKA_VERSION}

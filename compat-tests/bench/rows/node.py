@@ -16,6 +16,9 @@ EAGER = {"fetch.queue.backoff.ms": 10}
 #: The limits of the Java producer's defaults. Idempotence stays off, because librdkafka then sends a partition's next
 #: batch only when fewer than five of its records, rather than requests, are in flight.
 SMALL_BATCHES = {"acks": "all", "batch.size": 16384, "max.in.flight": 5}
+#: Together, these producers queue as much as a single one. With 256 MiB each, they would allocate the whole load at
+#: once, and the row would mostly measure the client's first use of that memory.
+EIGHT_PRODUCERS = {"producers": 8, "queue.buffering.max.kbytes": 32768}
 
 
 def start(run: Run) -> None:
@@ -68,7 +71,7 @@ def throughput(run: Run) -> None:
         "1 KiB acks=1": dict(large, topic="p1", acks=1),
         "1 KiB acks=all": dict(large, topic="pall", acks="all"),
         "1 KiB acks=all, batches of 16 kB": dict(SMALL_BATCHES, topic="p16k", size=1024, count=run.scaled(300_000)),
-        "1 KiB acks=1, 8 producers": dict(large, topic="p8", acks=1, producers=8),
+        "1 KiB acks=1, 8 producers": dict(large | EIGHT_PRODUCERS, topic="p8", acks=1),
         "100 B acks=1": dict(small, topic="p100b", acks=1),
     }
     # A producer with 100 partitions sends small requests unless it has a long linger. Both are measured.
