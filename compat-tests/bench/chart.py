@@ -9,7 +9,7 @@ ROWS = {
     "start to first acknowledged produce, ms": ("Start to the first acknowledged record", "ms"),
     "idle RSS, MB": ("Memory when idle", "MB"),
     "kill -9, restart with 1000 partitions: the last one after, ms": ("Restart after kill -9, 1000 partitions", "ms"),
-    "produce 1 KiB acks=1: CPU-s/GB": ("CPU time per GB produced, 1 KiB records", "s"),
+    "produce 1 KiB acks=1: CPU-s/GB": ("CPU time per GB produced with acks=1", "s"),
 }
 _COLOURS = {"ottla": "#0b7285", "kafka": "#adb5bd"}
 #: Sizes in pixels.
