@@ -36,7 +36,7 @@ def test_marks_the_rest_when_a_node_is_killed(new_tab, new_cluster):
     cluster.nodes[3].kill()
     for words in ("Broker 3 is down", "1 partition without a leader: single-1", "below min.insync.replicas: strict-0"):
         tab.until_shown(words)
-    for words in ("Voter 3 of the quorum is down", "Fenced broker 3", "2 of 3"):
+    for words in ("Voter 3 of the quorum is not caught up", "Fenced broker 3", "2 of 3"):
         tab.until_shown(words)
     tab.inspect("down-overview")
     for path, query, words in [
