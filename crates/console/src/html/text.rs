@@ -1,13 +1,11 @@
 //! Formats numbers, times, URLs and commands.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 pub(crate) use ottla_diagnosis::text::{count, duration, list, number, quoted, sentence, size};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::request::{PageError, Result};
 
-/// The start of the year 10000 in milliseconds since 1970.
-const END_OF_DATES: i64 = 253_402_300_800_000;
+const NANOS_PER_MS: i128 = 1_000_000;
 
 /// Returns a path with its query.
 pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
@@ -21,9 +19,13 @@ pub(crate) fn rate(bytes_per_second: f32) -> String {
 
 /// Returns milliseconds since 1970 as a date and a time in UTC.
 pub(crate) fn format_timestamp_ms(ms: i64) -> String {
-    let 0..END_OF_DATES = ms else { return super::UNKNOWN.to_owned() };
-    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms as u64));
-    time.to_string().replace('T', " ").replace('Z', "")
+    match OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * NANOS_PER_MS) {
+        Ok(time) if ms >= 0 => {
+            let (hour, minute, second, millis) = time.to_hms_milli();
+            format!("{} {hour:02}:{minute:02}:{second:02}.{millis:03}", time.date())
+        }
+        _ => super::UNKNOWN.to_owned(),
+    }
 }
 
 /// Same as [`format_timestamp_ms`], without the milliseconds.
@@ -35,10 +37,12 @@ pub(crate) fn format_timestamp(ms: i64) -> String {
 pub(crate) fn parse_timestamp(text: &str) -> Result<i64> {
     let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
     let missing = "1970-01-01 00:00:00".get(text.len()..).filter(|rest| rest.starts_with([' ', ':']));
-    let time = humantime::parse_rfc3339_weak(&format!("{text}{}", missing.unwrap_or_default()));
-    match time.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()) {
-        // The parser would ignore some offsets from UTC.
-        Some(since) if !text.contains('+') => Ok(since.as_millis() as i64),
+    let time = OffsetDateTime::parse(&format!("{text}{}Z", missing.unwrap_or_default()), &Rfc3339);
+    match time.map(OffsetDateTime::unix_timestamp_nanos) {
+        // The parser would take the sign of an offset from UTC for the separator between date and time.
+        Ok(nanos) if nanos >= 0 && matches!(text.as_bytes().get(10), None | Some(b' ' | b'T')) => {
+            Ok((nanos / NANOS_PER_MS) as i64)
+        }
         _ => Err(PageError::invalid("Write the time in UTC, such as 2026-01-31 14:30.")),
     }
 }

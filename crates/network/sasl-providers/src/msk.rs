@@ -3,8 +3,6 @@
 //! A token is a URL for the action `kafka-cluster:Connect`, presigned with AWS Signature Version 4, in
 //! base64url. The signer of object_store cannot produce it, because it presigns only for S3.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use futures::future::BoxFuture;
 use ottla_config::AwsIdentity;
@@ -14,6 +12,7 @@ use ring::{
     digest::{SHA256, digest},
     hmac::{self, HMAC_SHA256, Key},
 };
+use time::{Duration, OffsetDateTime};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The characters that a signed query encodes.
@@ -58,8 +57,9 @@ fn region_of(host: &str) -> Option<&str> {
 
 /// Returns the URL that is valid for 15 minutes from the Unix time `seconds`.
 fn presigned_url(identity: &AwsIdentity, region: &str, seconds: u64) -> String {
-    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds));
-    let time = time.to_string().replace(['-', ':'], "");
+    let time = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds.cast_signed()));
+    let (hour, minute, second) = time.to_hms();
+    let time = format!("{}T{hour:02}{minute:02}{second:02}Z", time.date()).replace('-', "");
     let host = format!("kafka.{region}.amazonaws.com");
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", &time[..8]);
     let encode = |text: &str| utf8_percent_encode(text, RESERVED).to_string();

@@ -1,9 +1,10 @@
 //! Points in time on the command line.
 
-use std::{ops::Range, time::UNIX_EPOCH};
+use std::ops::Range;
 
 use ottla_config::Unit;
 use ottla_types::{Clock as _, SystemClock};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::group_tools::utc_offset;
 
@@ -32,8 +33,8 @@ fn timestamp(text: &str) -> Option<i64> {
     let (date, rest) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
     let (time, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
     let seconds = if time.len() == "00:00".len() { ":00" } else { "" };
-    let local = humantime::parse_rfc3339(&format!("{date}T{time}{seconds}Z")).ok()?;
-    let ms = i64::try_from(local.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+    let local = OffsetDateTime::parse(&format!("{date}T{time}{seconds}Z"), &Rfc3339).ok()?;
+    let ms = local.unix_timestamp() * 1000 + i64::from(local.millisecond());
     Some(ms - i64::from(utc_offset(zone)?.whole_seconds()) * 1000)
 }
 

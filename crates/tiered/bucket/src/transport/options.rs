@@ -1,8 +1,9 @@
 //! Builds the HTTP client from the options of a store.
 
-use std::error::Error;
+use std::{error::Error, time::Duration};
 
 use object_store::{ClientConfigKey as Key, ClientOptions};
+use ottla_config::Unit;
 use reqwest::{Certificate, Client, ClientBuilder, NoProxy, Proxy};
 
 /// The options of the HTTP client that have an effect. Others are refused.
@@ -45,8 +46,9 @@ pub(super) fn client(options: &ClientOptions) -> Result<Client> {
 fn builder(options: &ClientOptions) -> Result<ClientBuilder> {
     let text = |key: Key| options.get_config_value(&key);
     let time = |key: Key| {
-        let parsed = text(key).map(|text| humantime::parse_duration(&text)).transpose();
-        parsed.map_err(|_| format!("`{}` is not a duration like 5s", key.as_ref()))
+        let parse = |text: String| Unit::Time(1).parse(&text).map(Duration::from_millis);
+        let error = || format!("`{}` is not a duration like 5s", key.as_ref());
+        text(key).map(|text| parse(text).ok_or_else(error)).transpose()
     };
     let mut builder = ottla_os::without_unacknowledged_timeout!(Client::builder())
         .http1_only()
