@@ -397,7 +397,8 @@ def _restore_all(scene: Scene) -> None:
 
 
 def _restore_node(node: Node, *options: str) -> None:
-    done = node.storage("restore", "-c", str(node.config), "--security-reviewed", *options)
+    # The queue's dead letters are not in the bucket, so once there is one, the default for the offsets must be named.
+    done = node.storage("restore", "-c", str(node.config), "--security-reviewed", "--offsets", "covered", *options)
     assert done.returncode == 0, done.stderr
 
 
