@@ -138,15 +138,22 @@ class Operator:
                     return answer["Topics"][0]["Partitions"][0]
         return None
 
+    def _voters(self) -> dict[int, bool]:
+        """Returns whether each voter has caught up, or nothing if no controller leads."""
+        if not (quorum := self.quorum()):
+            return {}
+        times = {voter["ReplicaId"]: voter["LastCaughtUpTimestamp"] for voter in quorum["CurrentVoters"]}
+        return {at: time >= 0 and times[quorum["LeaderId"]] - time < _FETCH_TIMEOUT_MS for at, time in times.items()}
+
     def keeps_quorum_without(self, node: int) -> bool:
         """True if the other voters that have caught up are a majority, or if the node is the only voter."""
-        if not (quorum := self.quorum()):
-            return False
-        times = {voter["ReplicaId"]: voter["LastCaughtUpTimestamp"] for voter in quorum["CurrentVoters"]}
-        recent = [
-            at for at, time in times.items() if time >= 0 and times[quorum["LeaderId"]] - time < _FETCH_TIMEOUT_MS
-        ]
-        return len(times) == 1 or len(set(recent) - {node}) > len(times) // 2
+        voters = self._voters()
+        return len(voters) == 1 or sum(is_recent for at, is_recent in voters.items() if at != node) > len(voters) // 2
+
+    def _is_settled(self) -> bool:
+        """True if all pods are ready and all voters have caught up. Readiness alone is not enough, because Kafka's
+        controller can still halt after it has opened its port."""
+        return all([self._is_ready(node) for node in self.pods]) and set(self._voters().values()) == {True}
 
     def _keeps_min_isr_without(self, node: int) -> bool:
         least = int(config.server_config(self.spec, node)["min.insync.replicas"])
@@ -175,7 +182,7 @@ class Operator:
 
     def roll(self) -> None:
         """Brings all pods up to date. Afterwards, the operator must find nothing more to change."""
-        self.until_ready(*self.pods)
+        until("all pods and voters", self._is_settled)
         while self.outdated():
             self.until_ready(self.replace_next())
         assert {node: self.differences(node) for node in self.pods} == dict.fromkeys(self.pods, {})
