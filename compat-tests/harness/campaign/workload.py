@@ -106,10 +106,10 @@ class Workload(Crew):
 
     def until_offloaded(self) -> None:
         """Speeds up the threads until one more segment of a tiered partition exists only in the bucket."""
-        local_start = lambda: self._cluster.client.list_offset(self.busiest[0], tiering.EARLIEST_LOCAL)
+        local_start = lambda: self._cluster.client.list_offset(self.consumed, tiering.EARLIEST_LOCAL)
         before = local_start()
         self.flow(0)
-        self._cluster.until(f"an offloaded segment of {self.busiest[0]}", lambda: local_start() > before)
+        self._cluster.until(f"an offloaded segment of {self.consumed}", lambda: local_start() > before)
 
     def close(self) -> None:
         super().close()
