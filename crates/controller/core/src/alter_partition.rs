@@ -20,7 +20,7 @@ use ottla_metadata::{LeaderRecoveryState, directory::INELIGIBLE, partition_recor
 use ottla_replica_core::election::USED_EPOCH_TAG;
 use ottla_types::LeaderEpoch;
 
-use crate::{partitions::dir_online, prelude::*};
+use crate::{leadership::SAME_LEADER, partitions::dir_online, prelude::*};
 
 /// Number of leader epochs to skip after one that a leader reports as already used, because clients and
 /// followers may have seen later epochs, too.
@@ -70,11 +70,17 @@ impl DecisionBuilder<'_, '_> {
         let index = requested.partition_index;
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = requested_isr(requested);
-        self.check_isr_request(sender, &partition, requested, &isr)?;
+        let checked = self.check_isr_request(sender, &partition, requested, &isr);
+        let is_fenced = |node: &NodeId| self.image().broker(*node).is_some_and(|broker| broker.fenced);
+        if checked == Err(ErrorCode::INELIGIBLE_REPLICA) && isr.iter().any(is_fenced) {
+            self.make_refusal_final(id, index, &partition);
+        }
+        checked?;
         let is_synced = confirms_log_sync(&partition, &isr);
         // A former leader that was just replaced because its followers could not reach it stays out of the
         // ISR for a while (see `reachability`).
-        let isr = self.without_deposed(&topic, &partition, isr)?;
+        let isr = self.without_deposed(&topic, &partition, isr);
+        let isr = isr.inspect_err(|_| self.make_refusal_final(id, index, &partition))?;
         let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change_partition(&topic, index, |change| {
@@ -95,6 +101,27 @@ impl DecisionBuilder<'_, '_> {
             .with_isr(after.isr.iter().copied().map(BrokerId).collect())
             .with_leader_recovery_state(after.leader_recovery_state.value())
             .with_partition_epoch(after.partition_epoch))
+    }
+
+    /// Bumps the partition epoch, so that no other copy of a refused request can be accepted later.
+    ///
+    /// After a refusal, the leader commits records without the replica that it wanted to add. If the refused
+    /// request was a retry, the original can still arrive over the old connection when that replica is no
+    /// longer fenced or deposed, and would then add it to the ISR without those records, as it does in Kafka.
+    /// The other reasons for a refusal need no record, because they end only with a new broker epoch or
+    /// partition epoch.
+    fn make_refusal_final(&mut self, id: TopicId, index: i32, old: &Partition) {
+        let record = PartitionChangeRecord {
+            partition_id: index,
+            topic_id: id.0,
+            leader: SAME_LEADER,
+            leader_recovery_state: -1,
+            ..Default::default()
+        };
+        let mut after = old.clone();
+        after.apply(&record);
+        self.add(record);
+        self.changed.insert((id, index), Arc::new(after));
     }
 
     /// Raises the leader epoch far above `used`, the value of the tagged field [`USED_EPOCH_TAG`]. A
