@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_metadata::Image;
 use ottla_types::{CollectTree, ErrorCode, TopicId};
 
 use crate::{
@@ -76,6 +77,15 @@ impl OffsetTable {
         self.topics.get(topic)?.get(&partition)
     }
 
+    /// Returns the committed offset, unless it is left from an earlier topic of the same name.
+    ///
+    /// The deletion of a topic removes its offsets, but only if a coordinator is loaded at that moment and
+    /// its tombstones are committed. Otherwise they would make the group skip records of the new topic.
+    pub(crate) fn current(&self, image: &Image, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+        let id = image.topic(topic).map_or(TopicId::ZERO, |topic| topic.id);
+        self.get(topic, partition).filter(|committed| is_of_topic(committed.topic_id, id))
+    }
+
     pub(crate) fn is_unstable(&self, topic: &Arc<str>, partition: i32) -> bool {
         !self.unstable.is_empty() && self.unstable.contains_key(&(topic.clone(), partition))
     }
@@ -115,22 +125,30 @@ impl OffsetTable {
 
     /// Returns the requested offsets in the order of the request. A partition without an offset gets -1 and
     /// no error.
-    pub(crate) fn fetch(&self, topics: &[FetchTopic], require_stable: bool) -> Vec<FetchedTopic> {
+    pub(crate) fn fetch(
+        &self,
+        image: &Image,
+        topics: &[FetchTopic],
+        require_stable: bool,
+    ) -> Vec<FetchedTopic> {
         topics
             .iter()
-            .map(|it| self.fetch_topic(&it.name, it.topic_id, &it.partitions, require_stable))
+            .map(|it| self.fetch_topic(image, &it.name, it.topic_id, &it.partitions, require_stable))
             .collect()
     }
 
     /// Returns all offsets of the group.
-    pub(crate) fn fetch_all(&self, require_stable: bool) -> Vec<FetchedTopic> {
-        let topics = self.topics.iter();
-        topics.map(|(name, all)| self.fetch_topic(name, TopicId::ZERO, all.keys(), require_stable)).collect()
+    pub(crate) fn fetch_all(&self, image: &Image, require_stable: bool) -> Vec<FetchedTopic> {
+        let topics = self.topics.iter().map(|(name, all)| {
+            let current = all.keys().filter(|partition| self.current(image, name, **partition).is_some());
+            self.fetch_topic(image, name, TopicId::ZERO, current, require_stable)
+        });
+        topics.filter(|topic| !topic.partitions.is_empty()).collect()
     }
 
     /// Returns the response to [`FetchBackupOffsets`](crate::FetchBackupOffsets).
-    pub(crate) fn fetch_for_backup(&self) -> Vec<FetchedTopic> {
-        let mut topics = self.fetch_all(false);
+    pub(crate) fn fetch_for_backup(&self, image: &Image) -> Vec<FetchedTopic> {
+        let mut topics = self.fetch_all(image, false);
         for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {
             let partitions = vec![FetchedPartition::without_offset(*partition, ErrorCode::NONE)];
             topics.push(FetchedTopic { name: name.clone(), topic_id: TopicId::ZERO, partitions });
@@ -140,17 +158,19 @@ impl OffsetTable {
 
     fn fetch_topic<'a>(
         &self,
+        image: &Image,
         name: &Arc<str>,
         topic_id: TopicId,
         partitions: impl IntoIterator<Item = &'a i32>,
         require_stable: bool,
     ) -> FetchedTopic {
-        let fetch = |partition: &i32| self.fetch_partition(name, topic_id, *partition, require_stable);
+        let fetch = |partition: &i32| self.fetch_partition(image, name, topic_id, *partition, require_stable);
         FetchedTopic { name: name.clone(), topic_id, partitions: partitions.into_iter().map(fetch).collect() }
     }
 
     fn fetch_partition(
         &self,
+        image: &Image,
         topic: &Arc<str>,
         id: TopicId,
         partition: i32,
@@ -159,7 +179,7 @@ impl OffsetTable {
         if require_stable && self.is_unstable(topic, partition) {
             return FetchedPartition::without_offset(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
-        match self.get(topic, partition).filter(|committed| is_of_topic(committed.topic_id, id)) {
+        match self.current(image, topic, partition).filter(|committed| is_of_topic(committed.topic_id, id)) {
             Some(committed) => FetchedPartition {
                 partition,
                 offset: committed.offset,

@@ -68,7 +68,7 @@ fn commit_mirrored_offset(
     mirrored: &CommitPartition,
 ) -> ErrorCode {
     let partition = mirrored.partition;
-    let old = group.and_then(|group| group.offsets.get(&topic.name, partition));
+    let old = group.and_then(|group| group.offsets.current(&context.cluster.image, &topic.name, partition));
     let is_read_here = group.is_some_and(|Group { members, offsets, .. }| {
         (!members.is_empty() && members.is_subscribed_to(&topic.name))
             || offsets.is_unstable(&topic.name, partition)

@@ -26,8 +26,9 @@ impl Groups {
                 Decision::answer(from, GroupResponse::OffsetFetch(self.fetch(&fetch)))
             }
             OffsetsCommand::FetchForBackup(FetchBackupOffsets(id)) => {
+                let image = &self.shared.cluster.image;
                 let topics =
-                    self.groups.get(&id).map(|group| group.offsets.fetch_for_backup()).unwrap_or_default();
+                    self.groups.get(&id).map(|it| it.offsets.fetch_for_backup(image)).unwrap_or_default();
                 Decision::answer(
                     from,
                     GroupResponse::OffsetFetch(OffsetFetchResult { error: ErrorCode::NONE, topics }),
@@ -111,9 +112,10 @@ impl Groups {
             return OffsetFetchResult { error, topics: Vec::new() };
         }
         let offsets = group.map_or(&no_offsets, |group| &group.offsets);
+        let image = &self.shared.cluster.image;
         let topics = match &fetch.topics {
-            Some(topics) => offsets.fetch(topics, fetch.require_stable),
-            None => offsets.fetch_all(fetch.require_stable),
+            Some(topics) => offsets.fetch(image, topics, fetch.require_stable),
+            None => offsets.fetch_all(image, fetch.require_stable),
         };
         OffsetFetchResult { error: ErrorCode::NONE, topics }
     }
