@@ -408,7 +408,9 @@ impl Copier {
             }
             Call::End { commit } => to_coordinator(Command::End(EndTxn { producer, commit, client_version })),
             Call::Produce(tp, batch) => write(self.cluster.leader(tp)?, producer, Write::Batch(tp, batch)),
-            Call::CommitOffset => write(group_coordinator, producer, Write::Offsets(self.offsets())),
+            Call::CommitOffset => {
+                write(group_coordinator, producer, Write::Offsets(self.offsets(image.topic(INPUT)?.id)))
+            }
             Call::FetchOffset => {
                 let topic = FetchTopic {
                     name: INPUT.into(),
@@ -432,8 +434,8 @@ impl Copier {
     }
 
     /// Returns the offset commit for the position after this transaction. Its metadata is the transaction's
-    /// number.
-    fn offsets(&self) -> OffsetCommit {
+    /// number. Like the router, it adds the topic's id.
+    fn offsets(&self, topic_id: TopicId) -> OffsetCommit {
         let partition = CommitPartition {
             partition: self.partition,
             offset: self.next_position,
@@ -447,11 +449,7 @@ impl Copier {
             group_instance_id: None,
             retention_time_ms: None,
             knows_member_epochs: false,
-            topics: vec![CommitTopic {
-                name: INPUT.into(),
-                topic_id: TopicId::ZERO,
-                partitions: vec![partition],
-            }],
+            topics: vec![CommitTopic { name: INPUT.into(), topic_id, partitions: vec![partition] }],
         }
     }
 

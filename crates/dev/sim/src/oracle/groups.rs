@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_groups::{Record, modern::ModernRecord};
-use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
+use ottla_types::{NodeId, OFFSETS_TOPIC, TopicId, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, violation};
 use crate::log::{Batch, Payload};
@@ -32,6 +32,8 @@ pub(crate) struct Groups {
     /// offset.
     offsets: BTreeMap<Key, Vec<(usize, i64)>>,
     commits: usize,
+    /// The offsets that were written with a topic id, each with that id.
+    topic_ids: BTreeMap<Key, BTreeSet<(i64, TopicId)>>,
     /// For each OffsetFetch request, the value of `commits` when it was sent, and its `require_stable` flag.
     offset_fetches: BTreeMap<u64, (usize, bool)>,
     /// Owner of each partition, by group and generation.
@@ -83,6 +85,20 @@ impl Groups {
         written
     }
 
+    /// Records the topic ids in a batch of `__consumer_offsets`, which may be transactional.
+    pub(super) fn note_topic_ids(&mut self, batch: &Batch) {
+        let Payload::Records(records) = &*batch.payload else { return };
+        for (key, value) in records {
+            if let Ok(Some(Record::Offset { group, topic, partition, value })) =
+                Record::decode(key, value.as_deref())
+                && !value.topic_id.is_zero()
+            {
+                let ids = self.topic_ids.entry((group, topic, partition)).or_default();
+                ids.insert((value.offset, value.topic_id));
+            }
+        }
+    }
+
     /// Records an allowed loss in `__consumer_offsets`.
     pub(super) fn lost(&mut self) {
         self.lost_at = Some(self.commits);
@@ -110,17 +126,19 @@ impl Groups {
     /// request, or a newer one.
     ///
     /// A deposed coordinator that does not know of its successor may return an older offset, but only to a
-    /// request without `require_stable`, or after an unclean election.
+    /// request without `require_stable`, or after an unclean election. An offset is hidden if it was committed
+    /// for another id than `topic_id`, which the topic has now.
     pub(super) fn fetched(
         &mut self,
         id: u64,
         (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
+        topic_id: Option<TopicId>,
         offset: i64,
         sender: CoordinatorRole,
     ) -> Result<(), Violation> {
         let Some((asked, stable)) = self.offset_fetches.get(&id).copied() else { return Ok(()) };
-        let history =
-            self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
+        let key = (group.clone(), topic.clone(), partition);
+        let history = self.offsets.get(&key).map_or(&[][..], Vec::as_slice);
         let knows_latest =
             sender == CoordinatorRole::Current || (stable && sender == CoordinatorRole::Replaced);
         let oldest = if knows_latest { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
@@ -130,8 +148,11 @@ impl Groups {
             return Ok(());
         }
         let allowed = &history[oldest.unwrap_or(0)..];
-        let never = offset == -1 && oldest.is_none();
-        if !never && !allowed.iter().any(|(_, known)| *known == offset) {
+        let is_allowed = |offset: i64| allowed.iter().any(|(_, known)| *known == offset);
+        let mut with_ids = self.topic_ids.get(&key).into_iter().flatten();
+        let has_none = offset == -1
+            && (oldest.is_none() || with_ids.any(|(old, id)| Some(*id) != topic_id && is_allowed(*old)));
+        if !has_none && !is_allowed(offset) {
             let what = format!("{group} of {topic}-{partition} got offset {offset}; allowed are {allowed:?}");
             return violation("offsets-do-not-go-back", what);
         }

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_config::mirror::TOPIC;
 use ottla_groups::Record;
 use ottla_storage_core::TransactionOutcome;
-use ottla_types::{LeaderEpoch, MirrorState, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, MirrorState, NodeId, OFFSETS_TOPIC, Offset, TopicId, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, compaction::has_removed, partition::PartitionHistory, violation};
 use crate::{
+    client::INPUT,
     log::{Batch, Log, Payload, RecordId},
     mirroring::{MirrorEvent, is_mirrored},
 };
@@ -27,6 +28,9 @@ pub(super) struct MirrorHistory {
     pub(super) copied: BTreeSet<u64>,
     /// The first leader that has fetched each batch from the source, by base offset and leader epoch.
     fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
+    /// True if the partition's topic is mirrored, or was until a failback has set it aside under another
+    /// name.
+    pub(super) may_have_copies: bool,
     /// Gaps that were mirrored from the source cluster, whose oracle has already checked the loss of those
     /// records.
     pub(super) gaps: BTreeSet<Offset>,
@@ -97,6 +101,7 @@ impl Oracle {
             for (partition, assigned) in topic.iter() {
                 let tp = TopicPartitionId { topic: topic.id, partition };
                 let copies = &mut self.partitions.entry(tp).or_default().copies;
+                copies.may_have_copies |= is_mirrored(&topic.name);
                 if is_writable {
                     copies.writable.insert(assigned.leader_epoch);
                 } else if !copies.writable.is_empty() {
@@ -157,6 +162,20 @@ impl Oracle {
         history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
     }
 
+    /// True if a partition has lost committed records in an allowed loss, whether they were synced or not.
+    pub(crate) fn has_lost_records(&self, topic: &str, partition: i32) -> bool {
+        self.partitions.get(&self.id_of(topic, partition)).is_some_and(|it| it.unclean.has_lost())
+    }
+
+    /// True if a client of this cluster has committed the group's offset in partition `index`, and a mirror
+    /// has at most renewed or lowered it since. Only the clients commit in transactions.
+    pub(crate) fn has_own_offset(&self, index: i32) -> bool {
+        let batches = self.committed_batches(OFFSETS_TOPIC, 0);
+        let own: BTreeSet<_> =
+            batches.iter().filter(|it| it.info.transactional).map(|it| it.content_id).collect();
+        never_rises_after(&self.commits(index), &own)
+    }
+
     /// Returns the last of the [`commits`](Self::commits). Returns `None` if compaction has removed that
     /// commit from a log and an allowed loss has destroyed the one that replaced it, because the group may
     /// then have no committed offset at all.
@@ -186,20 +205,30 @@ impl Oracle {
     }
 
     /// Returns the offset commits of the run's only group for partition `index`, in log order. Each consists
-    /// of the content id of its batch and the committed offset.
+    /// of the content id of its batch and the committed offset. That is -1 if its topic was set aside, because
+    /// coordinators then ignore it.
     pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
         let mut outcomes = BTreeMap::new();
         let mut commits = Vec::new();
+        let current = self.id_of(INPUT, index).topic;
         for batch in self.committed_batches(OFFSETS_TOPIC, 0).into_iter().rev() {
             let producer = batch.info.producer_id;
             outcomes.extend(batch.end().map(|end| (producer, end.marker)));
             if !batch.info.transactional || outcomes.get(&producer) == Some(&TransactionOutcome::Commit) {
-                commits.extend(offsets_in(batch, index).map(|(_, offset)| (batch.content_id, offset)));
+                let offsets =
+                    offsets_in(batch, index).map(|(_, offset, id)| if id == current { offset } else { -1 });
+                commits.extend(offsets.map(|offset| (batch.content_id, offset)));
             }
         }
         commits.reverse();
         commits
     }
+}
+
+/// True if one of the `commits` is in the batches `own`, and none after the last such one raises the offset.
+fn never_rises_after(commits: &[(u64, Offset)], own: &BTreeSet<u64>) -> bool {
+    let last = commits.iter().rposition(|(content, _)| own.contains(content));
+    last.is_some_and(|last| commits[last..].is_sorted_by(|earlier, later| earlier.1 >= later.1))
 }
 
 /// True if some of the `logs` have the batch `content`, and compaction has removed its commit for partition
@@ -208,20 +237,22 @@ fn is_compacted_away(logs: &[&Log], content: u64, index: i32) -> bool {
     let batches = logs.iter().flat_map(|log| log.read(log.start(), log.end(), usize::MAX));
     let copies: Vec<_> = batches.filter(|batch| batch.content_id == content).collect();
     let has_commit =
-        |batch: &Batch| offsets_in(batch, index).any(|(at, _)| batch.stored_offsets().contains(&at));
+        |batch: &Batch| offsets_in(batch, index).any(|(at, ..)| batch.stored_offsets().contains(&at));
     !copies.is_empty() && !copies.iter().any(has_commit)
 }
 
 /// Returns the commits for partition `index` that were written in a batch of `__consumer_offsets`, each as
-/// the offset of its record and the committed offset, which is -1 for a tombstone.
-fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = (Offset, Offset)> {
+/// the offset of its record, the committed offset, which is -1 for a tombstone, and the topic's id.
+fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = (Offset, Offset, TopicId)> {
     let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
     (batch.info.base_offset..).zip(records).filter_map(move |(at, (key, value))| {
         match Record::decode(key, value.as_deref()) {
             Ok(Some(Record::Offset { partition, value, .. })) if partition == index => {
-                Some((at, value.offset))
+                Some((at, value.offset, value.topic_id))
             }
-            Ok(Some(Record::OffsetTombstone { partition, .. })) if partition == index => Some((at, -1)),
+            Ok(Some(Record::OffsetTombstone { partition, .. })) if partition == index => {
+                Some((at, -1, TopicId::ZERO))
+            }
             _ => None,
         }
     })
@@ -233,7 +264,7 @@ mod tests {
 
     use ottla_groups::CommittedOffset;
     use ottla_records::BatchBuilder;
-    use ottla_types::{Millis, TopicId};
+    use ottla_types::Millis;
 
     use super::*;
     use crate::log::{CompactionState, new_batch_info};
@@ -262,6 +293,16 @@ mod tests {
         let mut log = Log::default();
         log.append(Batch { leader_epoch: 0, stored, ..batch });
         log
+    }
+
+    #[test]
+    fn counts_an_offset_as_own_only_until_a_mirror_raises_it() {
+        let own = BTreeSet::from([CONTENT]);
+        assert!(never_rises_after(&[(1, 5), (CONTENT, 25)], &own));
+        assert!(never_rises_after(&[(CONTENT, 25), (8, 25), (9, 18)], &own));
+        assert!(!never_rises_after(&[(CONTENT, 25), (8, 18), (9, 20)], &own));
+        assert!(!never_rises_after(&[(CONTENT, 25), (8, -1), (9, 20)], &own));
+        assert!(!never_rises_after(&[(8, 25)], &own));
     }
 
     #[test]

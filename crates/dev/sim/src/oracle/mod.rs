@@ -260,7 +260,8 @@ impl Oracle {
             }
             Observation::OffsetFetched { id, from, group, topic, partition, offset } => {
                 let sender = self.coordinator_role(*from, group);
-                self.groups.fetched(*id, (group, topic, *partition), *offset, sender)
+                let topic_id = self.image.topic(topic).map(|it| it.id);
+                self.groups.fetched(*id, (group, topic, *partition), topic_id, *offset, sender)
             }
             Observation::TransactionBegins { transaction, producer, partition, originals } => {
                 self.transactions.begins(node, *transaction, *producer, *partition, originals);

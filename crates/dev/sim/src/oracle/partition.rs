@@ -372,7 +372,6 @@ impl Oracle {
             );
             return violation("follower-behind-leader", what);
         }
-        let is_mirrored = self.is_mirrored(tp);
         let mut at = known;
         while at < to {
             let Some(batch) = log.batch_at(at).cloned() else {
@@ -398,9 +397,12 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic);
+            if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
+                self.groups.note_topic_ids(&batch);
+            }
             // An emergency cutover splits transactions, so `pair/checks.rs` checks those in mirrored topics
             // instead.
-            if batch.info.transactional && !is_mirrored {
+            if batch.info.transactional && !history.copies.may_have_copies {
                 let is_broken = self.transactions.has_broken(tp, batch.info.producer_id);
                 let offsets = self.transactions.written(tp, &batch)?;
                 self.groups.offsets_committed(offsets, is_broken);

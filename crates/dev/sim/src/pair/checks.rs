@@ -199,11 +199,18 @@ impl Checks {
             let offset = copy.loadable_commit(name.1, &worlds[side].disks()).map_or(0, |(_, offset)| offset);
             let has_output = is_intact((OUTPUT, 0)) && !self.has_set_aside;
             self.check_group(source, copy, name.1, offset)?;
-            if has_output {
+            if has_output && !self.keeps_own_loss(copy, name.1) {
                 check_output(source, copy, name.1, offset)?;
             }
         }
         Ok(())
+    }
+
+    /// True if an emergency cutover leaves the group at its offset from before a failback, in a cluster that
+    /// has lost input or output. The group would skip that input without the mirror too (docs/mirrors.md).
+    fn keeps_own_loss(&self, copy: &Oracle, index: i32) -> bool {
+        let has_lost = copy.has_lost_records(INPUT, index) || copy.has_lost_records(OUTPUT, 0);
+        self.promise.is_none() && has_lost && copy.has_own_offset(index)
     }
 
     fn check_group(
@@ -215,7 +222,11 @@ impl Checks {
     ) -> Result<(), Violation> {
         let batches = copy.committed_batches(INPUT, index);
         let end = batches.last().map_or(0, |last| last.info.last_offset + 1);
-        if offset > end {
+        // The group's own offset from before a failback can exceed a log whose end this cluster has lost, as
+        // it would without a mirror. Only a planned cutover promises to replace it.
+        let is_own_loss =
+            self.promise.is_none() && copy.has_lost_records(INPUT, index) && copy.has_own_offset(index);
+        if offset > end && !is_own_loss {
             violation(
                 "groups-skip-nothing",
                 format!("{INPUT}-{index} ends at {end}, the group is at {offset}"),
