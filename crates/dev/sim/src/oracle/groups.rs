@@ -126,8 +126,8 @@ impl Groups {
     /// request, or a newer one.
     ///
     /// A deposed coordinator that does not know of its successor may return an older offset, but only to a
-    /// request without `require_stable`, or after an unclean election. An offset is hidden if it was committed
-    /// for another id than `topic_id`, which the topic has now.
+    /// request without `require_stable`, or after an unclean election. An offset is hidden if it was
+    /// committed for another id than `topic_id`, which the topic has now.
     pub(super) fn fetched(
         &mut self,
         id: u64,

@@ -205,8 +205,8 @@ impl Oracle {
     }
 
     /// Returns the offset commits of the run's only group for partition `index`, in log order. Each consists
-    /// of the content id of its batch and the committed offset. That is -1 if its topic was set aside, because
-    /// coordinators then ignore it.
+    /// of the content id of its batch and the committed offset. That is -1 if its topic was set aside,
+    /// because coordinators then ignore it.
     pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
         let mut outcomes = BTreeMap::new();
         let mut commits = Vec::new();
