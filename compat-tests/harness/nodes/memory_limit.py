@@ -16,7 +16,7 @@ _GUARD = """
 read
 for _ in {1..1000}; do
     rmdir "$0" 2> /dev/null && exit
-    xargs --no-run-if-empty kill -9 < "$0/cgroup.procs" 2> /dev/null
+    kill -9 $(< "$0/cgroup.procs") 2> /dev/null
     sleep 0.1
 done
 exit 1
