@@ -71,16 +71,14 @@ impl DecisionBuilder<'_, '_> {
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = requested_isr(requested);
         let checked = self.check_isr_request(sender, &partition, requested, &isr);
-        let is_fenced = |node: &NodeId| self.image().broker(*node).is_some_and(|broker| broker.fenced);
-        if checked == Err(ErrorCode::INELIGIBLE_REPLICA) && isr.iter().any(is_fenced) {
-            self.make_refusal_final(id, index, &partition);
-        }
-        checked?;
         let is_synced = confirms_log_sync(&partition, &isr);
         // A former leader that was just replaced because its followers could not reach it stays out of the
         // ISR for a while (see `reachability`).
-        let isr = self.without_deposed(&topic, &partition, isr);
-        let isr = isr.inspect_err(|_| self.make_refusal_final(id, index, &partition))?;
+        let isr = checked.and_then(|()| self.without_deposed(&topic, &partition, isr));
+        if isr == Err(ErrorCode::INELIGIBLE_REPLICA) {
+            self.make_refusal_final(id, index, &partition);
+        }
+        let isr = isr?;
         let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change_partition(&topic, index, |change| {
@@ -106,10 +104,8 @@ impl DecisionBuilder<'_, '_> {
     /// Bumps the partition epoch, so that no other copy of a refused request can be accepted later.
     ///
     /// After a refusal, the leader commits records without the replica that it wanted to add. If the refused
-    /// request was a retry, the original can still arrive over the old connection when that replica is no
-    /// longer fenced or deposed, and would then add it to the ISR without those records, as it does in Kafka.
-    /// The other reasons for a refusal need no record, because they end only with a new broker epoch or
-    /// partition epoch.
+    /// request was a retry, the original can still arrive over the old connection when that replica has
+    /// become eligible, and would then add it to the ISR without those records.
     fn make_refusal_final(&mut self, id: TopicId, index: i32, old: &Partition) {
         let record = PartitionChangeRecord {
             partition_id: index,
