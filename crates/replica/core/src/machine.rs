@@ -278,7 +278,7 @@ impl Partition {
             Event::FollowerFetched(fetch) => self.on_follower_fetch(now, &fetch, out),
             Event::IsrAnswered { proposal, answer } => {
                 if let State::Leader(leader) = &mut self.state {
-                    leader.on_isr_response(&proposal, answer);
+                    leader.on_isr_response(&proposal, answer, now, self.settings.replica_lag_time_max_ms);
                     self.publish_if_advanced(now, out);
                 }
             }

@@ -42,10 +42,15 @@ pub struct RemoteReplica {
     broker_epoch: Option<i64>,
     last_fetch: Millis,
     leader_end_at_last_fetch: Offset,
+    /// Time until which its fetches are ignored, because a proposal to add it to the ISR has failed.
+    backoff_until: Millis,
     /// True if a reassignment is adding this replica, until it joins the ISR. See
     /// [`LeaderTerm::catching_up_replicas`].
     pub(crate) is_newcomer: bool,
 }
+
+/// The backoff after a failed proposal is `replica.lag.time.max.ms` divided by this, so one second by default.
+const BACKOFFS_PER_LAG: i64 = 30;
 
 /// A time before all others.
 const LONG_AGO: Millis = Millis(i64::MIN / 2);
@@ -62,6 +67,7 @@ impl RemoteReplica {
             broker_epoch: None,
             last_fetch: LONG_AGO,
             leader_end_at_last_fetch: 0,
+            backoff_until: LONG_AGO,
             is_newcomer: false,
         }
     }
@@ -185,6 +191,7 @@ impl Leader {
     /// Updates the term after the controller has published the partition again, with another ISR or other
     /// replicas. The replicas and the ISR of an older partition epoch are ignored.
     pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, log_end: Offset, now: Millis) {
+        let lag_max_ms = term.settings.replica_lag_time_max_ms;
         self.brokers = term.brokers;
         self.ineligible = term.ineligible.into();
         let is_newer = term.partition_epoch > self.partition_epoch;
@@ -216,7 +223,21 @@ impl Leader {
         }
         if is_newer {
             self.isr = term.isr;
-            self.pending = None;
+            // A refusal also bumps the partition epoch, and the metadata can overtake the response.
+            self.end_proposal(now, lag_max_ms);
+        }
+    }
+
+    /// Drops the pending proposal. A replica that it has failed to add is not about to join the ISR, so the
+    /// high watermark stops waiting for it. The replica is proposed again only after a backoff, because each
+    /// refusal costs the controller a metadata record.
+    fn end_proposal(&mut self, now: Millis, lag_max_ms: i64) {
+        let Some(proposal) = self.pending.take() else { return };
+        for follower in &mut self.followers {
+            if proposal.isr.contains(&follower.broker) && !self.isr.contains(&follower.broker) {
+                follower.stop_waiting();
+                follower.backoff_until = now.plus(lag_max_ms / BACKOFFS_PER_LAG);
+            }
         }
     }
 
@@ -286,7 +307,7 @@ impl Leader {
     }
 
     /// Records a follower's fetch. Returns false if the fetch is ignored, because the broker has no replica,
-    /// has made its replica ineligible, or has restarted since the request.
+    /// has made its replica ineligible, has restarted since the request, or has just failed to join the ISR.
     pub(crate) fn record_fetch(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
         if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.ineligible.contains(&fetch.broker)
         {
@@ -296,7 +317,11 @@ impl Leader {
         else {
             return false;
         };
-        if fetch.offset < follower.log_end && !self.isr.contains(&fetch.broker) {
+        let is_in_sync = self.isr.contains(&fetch.broker);
+        if !is_in_sync && now < follower.backoff_until {
+            return false;
+        }
+        if !is_in_sync && fetch.offset < follower.log_end {
             // The follower has discarded records in order to resync, so it is not about to join the ISR.
             follower.last_caught_up = LONG_AGO;
         }
@@ -412,7 +437,13 @@ impl Leader {
 
     /// Handles the controller's response to the proposal `proposal`. Ignores it if another proposal is
     /// pending now.
-    pub(crate) fn on_isr_response(&mut self, proposal: &IsrProposal, response: IsrResponse) {
+    pub(crate) fn on_isr_response(
+        &mut self,
+        proposal: &IsrProposal,
+        response: IsrResponse,
+        now: Millis,
+        lag_max_ms: i64,
+    ) {
         if self.pending.as_deref() != Some(proposal) {
             return;
         }
@@ -436,14 +467,7 @@ impl Leader {
                     self.pending = None;
                 }
             }
-            IsrResponse::Refused => {
-                // The refused replica is not about to join, so the high watermark need not wait for it.
-                let is_refused = |follower: &&mut RemoteReplica| {
-                    proposal.isr.contains(&follower.broker) && !self.isr.contains(&follower.broker)
-                };
-                self.followers.iter_mut().filter(is_refused).for_each(RemoteReplica::stop_waiting);
-                self.pending = None;
-            }
+            IsrResponse::Refused => self.end_proposal(now, lag_max_ms),
         }
     }
 }

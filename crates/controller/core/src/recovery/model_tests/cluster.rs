@@ -251,8 +251,12 @@ impl Cluster {
             *node = Node::start(id, node.broker_epoch, Log::default(), None);
             return;
         }
-        let rules =
-            ottla_replica_core::PartitionSettings { min_insync_replicas: self.min_isr, ..Default::default() };
+        // The clock never advances, so the backoff after a refusal, a fraction of the lag time, must be zero.
+        let rules = ottla_replica_core::PartitionSettings {
+            min_insync_replicas: self.min_isr,
+            replica_lag_time_max_ms: 1,
+            ..Default::default()
+        };
         let term = LeaderTerm::of(&self.partition, Brokers::default(), rules);
         node.on(if leader == id { Event::Lead(term) } else { Event::Follow { leader, leader_epoch } });
         node.seen = Some((partition_epoch, self.min_isr));
