@@ -70,15 +70,13 @@ impl DecisionBuilder<'_, '_> {
         let index = requested.partition_index;
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = requested_isr(requested);
-        let checked = self.check_isr_request(sender, &partition, requested, &isr);
+        check_isr_request(sender, &partition, requested, &isr)?;
+        let checked = self.check_brokers(&partition, requested, &isr);
         let is_synced = confirms_log_sync(&partition, &isr);
         // A former leader that was just replaced because its followers could not reach it stays out of the
         // ISR for a while (see `reachability`).
         let isr = checked.and_then(|()| self.without_deposed(&topic, &partition, isr));
-        if isr == Err(ErrorCode::INELIGIBLE_REPLICA) {
-            self.make_refusal_final(id, index, &partition);
-        }
-        let isr = isr?;
+        let isr = isr.inspect_err(|_| self.make_refusal_final(id, index, &partition))?;
         let after = match requested.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
             None => self.change_partition(&topic, index, |change| {
@@ -141,66 +139,70 @@ impl DecisionBuilder<'_, '_> {
         Ok(after)
     }
 
-    /// Validates a requested ISR.
-    ///
-    /// The leader and partition epochs show whether the leader acted on current metadata. Every member must
-    /// be a replica on an active broker, and its broker epoch must be current, because a broker that has
-    /// restarted may have lost records (KIP-903).
-    ///
-    /// An unclean election can choose a leader that is marked ineligible ([`INELIGIBLE`]). No replica may
-    /// join its ISR until it has cleared that mark, because setting the mark is how a leader resigns, and it
-    /// could not resign again while the mark is still set.
-    fn check_isr_request(
+    /// Checks that the members of a requested ISR are on active brokers, and that those that join are in
+    /// online log directories. Their broker epochs must be current, because a broker that has restarted may
+    /// have lost records (KIP-903).
+    fn check_brokers(
         &self,
-        sender: NodeId,
         partition: &Partition,
         requested: &alter_partition_request::PartitionData,
         isr: &[NodeId],
     ) -> Result<(), ErrorCode> {
-        if requested.leader_epoch > partition.leader_epoch
-            || requested.partition_epoch > partition.partition_epoch
-        {
-            // The leader has seen newer metadata, so another controller is active by now.
-            return Err(ErrorCode::NOT_CONTROLLER);
-        }
-        if requested.leader_epoch < partition.leader_epoch {
-            return Err(ErrorCode::FENCED_LEADER_EPOCH);
-        }
-        if partition.leader != sender {
-            return Err(ErrorCode::INVALID_REQUEST);
-        }
-        if requested.partition_epoch < partition.partition_epoch {
-            return Err(ErrorCode::INVALID_UPDATE_VERSION);
-        }
-        let has_duplicates = !crate::duplicates(isr).is_empty();
-        if has_duplicates
-            || !isr.contains(&sender)
-            || isr.iter().any(|node| !partition.replicas.contains(node))
-        {
-            return Err(ErrorCode::INVALID_REQUEST);
-        }
-        let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
-        let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
-        if recovery == LeaderRecoveryState::Recovering && (isr.len() > 1 || was_recovered) {
-            return Err(ErrorCode::INVALID_REQUEST);
-        }
         let has_stale_epoch = requested.new_isr_with_epochs.iter().any(|member| {
             let registered = self.image().broker(member.broker_id.0).map(|broker| broker.epoch);
             member.broker_epoch != -1 && registered != Some(member.broker_epoch)
         });
         let is_inactive = |node: &NodeId| !self.state.is_active(*node);
-        // A replica cannot join the ISR if its log directory is offline, or if it or the leader is marked
-        // ineligible. Current members are exempt.
-        let is_offline = |node: &NodeId| {
-            let is_ineligible =
-                [*node, sender].iter().any(|it| partition.directory_of(*it) == Some(INELIGIBLE));
-            !partition.is_in_sync(*node) && (is_ineligible || !dir_online(self.image(), partition, *node))
-        };
+        let is_offline =
+            |node: &NodeId| !partition.is_in_sync(*node) && !dir_online(self.image(), partition, *node);
         if has_stale_epoch || isr.iter().any(is_inactive) || isr.iter().any(is_offline) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
         Ok(())
     }
+}
+
+/// Validates a requested ISR against the state of its partition. These refusals are final without a record,
+/// because every change of that state bumps the partition epoch.
+///
+/// No replica may join the ISR while it or the leader is marked [`INELIGIBLE`]. An unclean election can choose
+/// a leader with that mark. Setting the mark is how a leader resigns, so it could not resign again while the
+/// mark is still set.
+fn check_isr_request(
+    sender: NodeId,
+    partition: &Partition,
+    requested: &alter_partition_request::PartitionData,
+    isr: &[NodeId],
+) -> Result<(), ErrorCode> {
+    if requested.leader_epoch > partition.leader_epoch
+        || requested.partition_epoch > partition.partition_epoch
+    {
+        // The leader has seen newer metadata, so another controller is active by now.
+        return Err(ErrorCode::NOT_CONTROLLER);
+    }
+    if requested.leader_epoch < partition.leader_epoch {
+        return Err(ErrorCode::FENCED_LEADER_EPOCH);
+    }
+    if partition.leader != sender {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    if requested.partition_epoch < partition.partition_epoch {
+        return Err(ErrorCode::INVALID_UPDATE_VERSION);
+    }
+    let has_duplicates = !crate::duplicates(isr).is_empty();
+    if has_duplicates || !isr.contains(&sender) || isr.iter().any(|node| !partition.replicas.contains(node)) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state);
+    let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
+    if recovery == LeaderRecoveryState::Recovering && (isr.len() > 1 || was_recovered) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let is_marked = |node: NodeId| partition.directory_of(node) == Some(INELIGIBLE);
+    if isr.iter().any(|node| !partition.is_in_sync(*node) && (is_marked(*node) || is_marked(sender))) {
+        return Err(ErrorCode::INELIGIBLE_REPLICA);
+    }
+    Ok(())
 }
 
 /// True if a request for `isr` is the leader's confirmation that it has synced its log to disk, which a

@@ -49,8 +49,11 @@ pub struct RemoteReplica {
     pub(crate) is_newcomer: bool,
 }
 
-/// The backoff after a failed proposal is `replica.lag.time.max.ms` divided by this, so one second by default.
-const BACKOFFS_PER_LAG: i64 = 30;
+/// Returns the backoff after a failed proposal: one second, or less if `replica.lag.time.max.ms` is shorter
+/// than its default.
+fn backoff_ms(lag_max_ms: i64) -> i64 {
+    (lag_max_ms / 30).min(1000)
+}
 
 /// A time before all others.
 const LONG_AGO: Millis = Millis(i64::MIN / 2);
@@ -236,7 +239,7 @@ impl Leader {
         for follower in &mut self.followers {
             if proposal.isr.contains(&follower.broker) && !self.isr.contains(&follower.broker) {
                 follower.stop_waiting();
-                follower.backoff_until = now.plus(lag_max_ms / BACKOFFS_PER_LAG);
+                follower.backoff_until = now.plus(backoff_ms(lag_max_ms));
             }
         }
     }
