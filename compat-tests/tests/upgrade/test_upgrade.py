@@ -1,5 +1,6 @@
 """Ottla opens stored data directories, so a format cannot change by accident. `harness/nodes/stored.py` describes
-their contents. After an intended change, raise the format's number and replace them with `compat-tests/store-data`."""
+their contents. After an intended change, raise the format's number and add new ones with `compat-tests/store-data`.
+Those of version 0.4.0 and later must stay, because every release reads the formats of the releases before it."""
 
 import subprocess
 
