@@ -87,9 +87,10 @@ impl LogDir {
         let journal = StoredJournal::read(&path)?;
         reserve::free(&path)?;
         let store = corruption::open_or_replace(&path, clock.wall().0)?;
-        let StartupState { last_shutdown, broker_epoch } = clean_shutdown::begin(&path, &store)?;
-        let losses = loss::read_all(&store)?;
         let kafka_checkpoints = dir_state::read_kafka_checkpoints(&path)?;
+        let has_logs = !kafka_checkpoints.recovery_points.is_empty();
+        let StartupState { last_shutdown, broker_epoch } = clean_shutdown::begin(&path, &store, has_logs)?;
+        let losses = loss::read_all(&store)?;
         let files = FileCache::new(options.max_open_files);
         let sync_failure = SyncFailureFlag::new(lock, last_shutdown == LastShutdown::KafkaUncleanOrUnknown);
         let replay =
@@ -261,6 +262,7 @@ impl LogDir {
         if !self.shared.last_shutdown.was_ottla() {
             // Without checkpoints, the next startup could not tell gaps left by compaction from lost records.
             self.checkpoint().map(drop).or_else(StorageError::ignore_if_temporary)?;
+            clean_shutdown::take_over(&self.shared.store).or_else(StorageError::ignore_if_temporary)?;
         }
         self.write_cleaned_offsets()?;
         self.shared.correct_loaded_high_watermarks()?;

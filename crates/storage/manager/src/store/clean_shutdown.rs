@@ -94,7 +94,10 @@ pub(crate) struct StartupState {
 }
 
 /// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
-pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageError> {
+///
+/// If Kafka ran last and the directory `has_logs`, the new run is recorded only by [`take_over`]. Until the
+/// logs are loaded, the store's entries about them are outdated, and a later startup must not trust them.
+pub(crate) fn begin(dir: &Path, store: &Store, has_logs: bool) -> Result<StartupState, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let marker = marker_identity(&path)?;
     let broker_epoch = text::read_optional(&path)?.and_then(|text| parse_marker(&text));
@@ -106,7 +109,11 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageEr
         (_, None) => LastShutdown::KafkaUncleanOrUnknown,
     };
     let mut changes = store.changes();
-    changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker: None }.to_bytes());
+    if has_logs && !last_shutdown.was_ottla() {
+        changes.delete(Family::Index, names::DIR_KEY);
+    } else {
+        changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker: None }.to_bytes());
+    }
     if !last_shutdown.was_ottla() {
         // Kafka has changed the files since. Delete the checkpoints, because recovery after a crash would
         // otherwise use them.
@@ -128,9 +135,17 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageEr
     Ok(StartupState { last_shutdown, broker_epoch: if has_recovery_points { broker_epoch } else { None } })
 }
 
+/// Records that Ottla runs, once it has loaded the logs that Kafka left.
+pub(crate) fn take_over(store: &Store) -> Result<(), StorageError> {
+    record(store, None)
+}
+
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.
 pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), StorageError> {
-    let marker = write_marker(dir, broker_epoch)?;
+    record(store, write_marker(dir, broker_epoch)?)
+}
+
+fn record(store: &Store, marker: Option<(u64, i64)>) -> Result<(), StorageError> {
     let mut changes = store.changes();
     changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker }.to_bytes());
     changes.commit_synced()

@@ -370,6 +370,26 @@ fn takes_over_a_log_start_that_kafka_moved() {
 }
 
 #[test]
+fn takes_over_kafkas_log_start_when_the_first_startup_ends_before_loading() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(&(0..9).map(|i| simple(i, 10)).collect::<Vec<_>>()).expect("appends");
+    log.advance_log_start(3, b"").expect("moves");
+    log.close().expect("closes");
+    dir.close(-1).expect("closes");
+    // Simulates that Kafka has deleted more records, and was then killed.
+    fs::remove_file(files.path().join(".kafka_cleanshutdown")).expect("removes");
+    fs::write(files.path().join("log-start-offset-checkpoint"), "0\n1\ntopic 0 6\n").expect("writes");
+    drop(files.open(options()));
+    let (dir, mut log, _) = files.reopen(options(), &LogConfig::default());
+    assert_eq!((log.log_start(), log.log_end()), (6, 9));
+    // From now on, the store is newer than Kafka's file.
+    log.advance_log_start(7, b"").expect("moves");
+    drop((log, dir));
+    assert_eq!(files.reopen(options(), &LogConfig::default()).1.log_start(), 7);
+}
+
+#[test]
 fn stays_clean_when_the_broker_does_not_start() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
