@@ -128,9 +128,9 @@ pub struct Core<M: StateMachine> {
     recorded: (Option<NodeId>, LeaderEpoch),
     /// The last epoch in which a write of that file failed, so that the error is logged only once.
     failed_epoch: Option<LeaderEpoch>,
-    /// Sender and reason of the last rejected message, so that a rejection is logged only once although
-    /// members resend a message several times a second.
-    last_refusal: Option<(u64, String)>,
+    /// Reason of the last rejected message, so that a rejection is logged only once although several members
+    /// resend their messages many times a second.
+    last_refusal: Option<String>,
 }
 
 /// Returns the leader epoch of a raft term. Kafka's epochs have 32 bits; messages with larger terms are
@@ -294,10 +294,9 @@ impl<M: StateMachine> Core<M> {
         if let Err(why) = self.check_message(&message) {
             let kind = message.msg_type;
             let node = node_of(message.from).unwrap_or(-1);
-            let refused = Some((message.from, why.to_string()));
-            if self.last_refusal != refused {
+            if self.last_refusal.as_ref() != Some(&why) {
                 tracing::warn!("Rejected a raft message of type {kind} from node {node}: {why}");
-                self.last_refusal = refused;
+                self.last_refusal = Some(why);
             }
             return;
         }

@@ -119,14 +119,6 @@ fn examine(
         ));
     }
     if metas[0].is_none() && !format_all {
-        let needs_voters = config.is_controller
-            && config.quorum.voters.is_empty()
-            && !config.quorum.bootstrap_servers.is_empty();
-        let how = if needs_voters {
-            " --standalone (or --initial-controllers, --no-initial-controllers)"
-        } else {
-            ""
-        };
         if !config.is_controller {
             return Err(format!(
                 "log directory {} is not formatted: run ottla storage format -t CLUSTER_ID -c with this configuration \
@@ -134,6 +126,17 @@ fn examine(
                 dirs[0]
             ));
         }
+        let is_dynamic = config.quorum.voters.is_empty() && !config.quorum.bootstrap_servers.is_empty();
+        if is_dynamic && !is_only_voter(config) {
+            return Err(format!(
+                "log directory {} is not formatted. To join an existing cluster, also with a replaced disk, run \
+                 ottla storage format --no-initial-controllers -t CLUSTER_ID -c with this configuration file. \
+                 {FIND_CLUSTER_ID}. Only for a new cluster, use --standalone or --initial-controllers instead, \
+                 with an id from ottla storage random-uuid",
+                dirs[0]
+            ));
+        }
+        let how = if is_dynamic { " --standalone" } else { "" };
         return Err(format!(
             "log directory {} is not formatted: run ottla storage format{how} -t $(ottla storage random-uuid) -c with \
              this configuration file, or start with --auto-format. A node that joins others takes their cluster.id \

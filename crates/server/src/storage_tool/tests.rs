@@ -368,6 +368,16 @@ fn ids_have_22_characters_and_no_leading_dash() {
 }
 
 #[test]
+fn advises_an_empty_voter_to_join_before_it_mentions_a_new_quorum() {
+    let mut node = Node::new();
+    let voter = load(&node.write("p", &["a"], "controller.quorum.bootstrap.servers=other:9093"));
+    let refused = ensure_formatted(&voter, false, None, &mut node.rng).unwrap_err();
+    let (joining, new) = refused.split_once("Only for a new cluster").expect("advice for both cases");
+    assert!(joining.contains("--no-initial-controllers") && !joining.contains("--standalone"), "{refused}");
+    assert!(new.contains("--standalone"), "{refused}");
+}
+
+#[test]
 fn formats_at_the_start_only_if_allowed() {
     let mut node = Node::new();
     let one = load(&node.write("p", &["a"], ""));

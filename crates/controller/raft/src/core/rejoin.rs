@@ -361,7 +361,9 @@ fn warn_of_wait(missing: &[u64]) {
     } else {
         tracing::warn!(
             "This controller does not vote yet, because its raft state is new or incomplete. It needs an \
-             answer from every voter. Start these controllers: {nodes:?}. If they run, read their logs"
+             answer from every voter. Start these controllers: {nodes:?}. If they run, read their logs. If one \
+             has a new disk and a dynamic quorum is switching from Kafka, start Kafka again, replace that \
+             voter, and then repeat the switch"
         );
     }
 }
