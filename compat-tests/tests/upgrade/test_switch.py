@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.only("ottla", reason="Ottla and Kafka take turns"), py
 NEWEST = settings.KAFKA_BROKER_VERSION
 #: Kubernetes kills a pod this many seconds after it has asked it to stop.
 GRACE = 30
+WAITS = "could not be registered"
 
 
 def explore(*values):
@@ -74,6 +75,22 @@ def start_as(cluster: Cluster, nodes: list[Node], kind: str) -> None:
     until("three voters that have caught up", has_caught_up, 2 * settings.PATIENCE)
 
 
+def interrupt_startup(node: Node) -> int | None:
+    """Starts Ottla without a quorum, and stops it again. Returns the broker epoch of its clean shutdown, which must
+    be that of the previous run: a controller no longer trusts the replicas of a broker that cannot name it."""
+
+    def clean_epoch() -> int | None:
+        marker = node.data / ".kafka_cleanshutdown"
+        return json.loads(marker.read_text())["brokerEpoch"] if marker.exists() else None
+
+    before, waits = clean_epoch(), node.log.count(WAITS)
+    node.become("ottla", node.version).begin()
+    until("the wait for a quorum", lambda: node.log.count(WAITS) > waits)
+    assert node.terminate() == 0
+    assert clean_epoch() == before
+    return before
+
+
 def until_served(load: Load) -> None:
     """Waits for a further write, read and commit of each partition."""
     position = load.log.stat().st_size
@@ -93,6 +110,8 @@ def test_three_nodes_switch_and_go_back(new_cluster, tmp_path, version, quorum):
         levels = kafka3.features(cluster.nodes[1])
         for kind in ("ottla", "kafka"):
             stop_together(cluster.controllers)
+            for node in cluster.controllers:
+                interrupt_startup(node)
             start_as(cluster, cluster.controllers, kind)
             until_served(load)
             contents.turn()
@@ -129,6 +148,17 @@ def test_clients_go_on_while_separate_controllers_switch(new_cluster, tmp_path, 
             view.until_whole(cluster, f"before-{kind}", 1)
             until_served(load)
             contents.turn()
+
+
+def test_remembers_the_last_shutdown_when_startup_is_interrupted(new_cluster):
+    cluster = new_cluster("3").start()
+    make_topic(cluster, "first", 1)
+    cluster.nodes[2].kill()
+    cluster.stop()
+    assert interrupt_startup(cluster.nodes[1]) >= 0
+    assert interrupt_startup(cluster.nodes[2]) is None
+    cluster.start()
+    view.until_whole(cluster, "first", 1)
 
 
 @pytest.mark.parametrize("quorum", ["static", pytest.param("dynamic", marks=pytest.mark.long)])

@@ -61,6 +61,7 @@ use crate::{
 const DIR_ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replicas and coordinators, before the broker is registered.
+#[derive(Clone)]
 pub(crate) struct LoadedBroker {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) coordinators: BrokerCoordinators,
@@ -85,6 +86,13 @@ impl LoadedBroker {
             ReplicaManager::open(options, dirs.all.clone(), clock.clone()).context("Loading logs")?;
         let coordinators = BrokerCoordinators::start(config, &replicas, clock, peers);
         Ok(Self { replicas, coordinators })
+    }
+
+    /// Closes the coordinators and the logs of a broker that will not serve.
+    pub(crate) async fn abort_startup(self) -> Result<()> {
+        self.coordinators.close();
+        let closed = tokio::task::spawn_blocking(move || self.replicas.abort_startup());
+        closed.await.context("Closing the logs failed")?.context("A log was not closed cleanly")
     }
 }
 
@@ -119,7 +127,6 @@ impl BrokerRole {
     pub(crate) async fn join(
         loaded: LoadedBroker,
         node: &NodeContext,
-        dirs: &OpenDirs,
         bound: Vec<BoundListener>,
         controller: &ActiveController,
     ) -> Result<Self> {
@@ -134,8 +141,7 @@ impl BrokerRole {
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
         let listeners = advertised.clone();
         let incarnation = incarnation_id();
-        let request =
-            registration::request(config, &dirs.all, &loaded.replicas, listeners, cluster_id, incarnation);
+        let request = registration::request(config, &loaded.replicas, listeners, cluster_id, incarnation);
         let registration = registration::register(config, request, context).await?;
         loaded.replicas.set_broker_epoch(registration.epoch());
         applier.wait_for_registration(config.node_id, registration.epoch()).await;

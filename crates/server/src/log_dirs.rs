@@ -31,14 +31,17 @@ impl OpenDirs {
     pub(crate) fn restore_clean_markers(&self) {
         let metadata =
             Some(&self.metadata).filter(|dir| self.all.iter().all(|other| other.path() != dir.path()));
-        for dir in self.all.iter().chain(metadata) {
-            if let Err(error) = dir.restore_marker() {
-                warn!(
-                    "Cannot restore the clean-shutdown marker in {}, so the next startup recovers its logs: \
-                     {error}",
-                    dir.path().display()
-                );
-            }
+        restore_markers(self.all.iter().chain(metadata));
+    }
+}
+
+fn restore_markers<'a>(dirs: impl IntoIterator<Item = &'a LogDir>) {
+    for dir in dirs {
+        if let Err(error) = dir.restore_marker() {
+            warn!(
+                "Cannot restore the clean-shutdown marker in {}, so the next startup recovers its logs: {error}",
+                dir.path().display()
+            );
         }
     }
 }
@@ -55,7 +58,10 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
     for path in config.dirs.log_dirs.iter().map(|path| absolute(path)) {
         match LogDir::open(&path, options.clone(), clock.clone()) {
             Ok(dir) => all.push(dir),
-            Err(error) if path == metadata_path || is_fatal(&error) => return Err(error.into()),
+            Err(error) if path == metadata_path || is_fatal(&error) => {
+                restore_markers(&all);
+                return Err(error.into());
+            }
             Err(error) => {
                 error!("Log dir {} is offline: {error}", path.display());
                 offline.push(path);
@@ -70,7 +76,7 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
     }
     let metadata = match all.iter().find(|dir| dir.path() == metadata_path) {
         Some(dir) => dir.clone(),
-        None => LogDir::open(metadata_path, options, clock.clone())?,
+        None => LogDir::open(metadata_path, options, clock.clone()).inspect_err(|_| restore_markers(&all))?,
     };
     Ok(OpenDirs { all, offline, metadata })
 }

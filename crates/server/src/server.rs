@@ -144,15 +144,16 @@ impl Server {
         let image = Arc::new(ImageCell::default());
         let metrics = Arc::new(Metrics::default());
         let dirs = log_dirs::open(&loaded.broker, &clock, &metrics)?;
-        let metadata_log = quorum::open_log(&loaded.broker, &dirs)?;
+        // Opening the directories has removed their clean-shutdown markers. They are put back on failure, or
+        // a port that is in use would make the next startup look like one after a crash.
+        let metadata_log =
+            quorum::open_log(&loaded.broker, &dirs).inspect_err(|_| dirs.restore_clean_markers())?;
         let config = Arc::new(dynamic_configs::apply(&loaded.broker, &metadata_log));
         let listeners = async {
             let security = Security::new(&config, &loaded.broker, &clock)?;
             let bound = listeners::bind(&config, &loaded.broker, &security).await?;
             anyhow::Ok((security, bound, schema_registry::bind(&config).await?))
         };
-        // Opening the directories has removed their clean-shutdown markers. No partition has been loaded yet,
-        // so put them back on failure, or a port that is in use would cause log recovery at the next startup.
         let (security, bound, registry_port) =
             listeners.await.inspect_err(|_| dirs.restore_clean_markers())?;
         let exporter = Exporter::new(Node {
@@ -205,7 +206,14 @@ impl Server {
             network,
             network_watch,
         };
-        let (metadata, access) = start_metadata(&node, loaded, &dirs, bound.controller, metadata_log).await?;
+        let (metadata, access) =
+            match start_metadata(&node, loaded, &dirs, bound.controller, metadata_log).await {
+                Ok(started) => started,
+                Err(error) => {
+                    abort_startup(&node, loaded_broker).await;
+                    return Err(error);
+                }
+            };
         let controller = ActiveController::new(access);
         if matches!(metadata, MetadataSource::Quorum(_)) {
             spawn_job(register_controller(node.clone(), controller.clone(), endpoints));
@@ -226,17 +234,19 @@ impl Server {
         };
         if let Some(loaded_broker) = loaded_broker {
             let joining =
-                BrokerRole::join(loaded_broker, &server.node, &server.dirs, bound.broker, &server.controller);
+                BrokerRole::join(loaded_broker.clone(), &server.node, bound.broker, &server.controller);
             let error = server.metadata.error();
             let joined = tokio::select! {
-                joined = joining => joined.map(Some),
-                error = error => Err(anyhow::anyhow!("Encountered fatal fault: {error}")),
+                // A broker that was told to stop while it loaded its logs must not begin to register.
+                biased;
                 () = stop => Ok(None),
+                error = error => Err(anyhow::anyhow!("Encountered fatal fault: {error}")),
+                joined = joining => joined.map(Some),
             };
             match joined {
                 Ok(Some(broker)) => server.broker = Some(broker),
                 not_joined => {
-                    server.node.applier.stop();
+                    abort_startup(&server.node, Some(loaded_broker)).await;
                     // Stop the metadata threads now, because they need the runtime, which shuts down after
                     // this.
                     if let Err(also) = server.metadata.stop().await {
@@ -312,6 +322,16 @@ impl Server {
         drop(dirs);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server stopped");
         closed
+    }
+}
+
+/// Stops applying metadata, and closes the logs of a node that has failed or was stopped during its startup.
+async fn abort_startup(node: &NodeContext, broker: Option<LoadedBroker>) {
+    node.applier.stop();
+    if let Some(broker) = broker
+        && let Err(also) = broker.abort_startup().await
+    {
+        warn!("{also:#}");
     }
 }
 

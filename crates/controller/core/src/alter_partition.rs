@@ -165,9 +165,9 @@ impl DecisionBuilder<'_, '_> {
 /// Validates a requested ISR against the state of its partition. These refusals are final without a record,
 /// because every change of that state bumps the partition epoch.
 ///
-/// No replica may join the ISR while it or the leader is marked [`INELIGIBLE`]. An unclean election can choose
-/// a leader with that mark. Setting the mark is how a leader resigns, so it could not resign again while the
-/// mark is still set.
+/// No replica may join the ISR while it or the leader is marked [`INELIGIBLE`]. An unclean election can
+/// choose a leader with that mark. Setting the mark is how a leader resigns, so it could not resign again
+/// while the mark is still set.
 fn check_isr_request(
     sender: NodeId,
     partition: &Partition,

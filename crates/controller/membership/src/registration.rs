@@ -29,7 +29,6 @@ use ottla_controller_core::registration_request;
 use ottla_metadata::{Endpoint, Image, ImageCell, directory, feature};
 use ottla_replica_manager::{CONNECTIVITY_TAG, REPORTS_TAG, ReplicaManager, encode_reports};
 use ottla_service::{Task, halt};
-use ottla_storage::LogDir;
 use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -173,24 +172,16 @@ fn explain_registration_error(config: &BrokerConfig, cluster_id: &str, code: Err
 /// `incarnation` identifies this run of the process.
 pub fn request(
     config: &BrokerConfig,
-    dirs: &[LogDir],
     replicas: &ReplicaManager,
     listeners: Vec<Endpoint>,
     cluster_id: &str,
     incarnation: Uuid,
 ) -> BrokerRegistrationRequest {
-    // Sending the previous broker epoch promises that no record is missing (KIP-966). It is therefore sent
-    // only after a clean shutdown, if all log directories agree on it, none has failed, and no fsynced
-    // records were found missing at startup (`started_with_loss`).
-    let has_all_records = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
-    let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
-    let first = epochs.next().flatten();
-    let previous = first.filter(|first| epochs.all(|epoch| epoch == Some(*first)) && has_all_records);
     registration_request(config.node_id, cluster_id, incarnation)
         .with_listeners(advertised(listeners))
         .with_rack(config.rack.as_deref().map(wire))
         .with_log_dirs(replicas.online_dir_ids())
-        .with_previous_broker_epoch(previous.unwrap_or(-1))
+        .with_previous_broker_epoch(replicas.previous_broker_epoch().unwrap_or(-1))
 }
 
 fn advertised(listeners: Vec<Endpoint>) -> Vec<Listener> {

@@ -463,11 +463,11 @@ impl Hosting {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();
         self.components.registry.each(|replica| has_loss |= replica.has_lost_records());
-        let LoadedLogs { found, futures, corrupt, .. } = std::mem::take(&mut self.logs);
+        let LoadedLogs { found, duplicates, futures, corrupt, .. } = std::mem::take(&mut self.logs);
         let image = self.components.registry.image();
         let node = self.components.registry.node;
         let lost = has_loss || corrupt.iter().any(|name| may_be_elected(node, broker_epoch, name, &image));
-        let found = found.into_values().map(|(dir, found)| (dir, found.log));
+        let found = found.into_values().chain(duplicates).map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())
     }
 }

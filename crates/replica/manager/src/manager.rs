@@ -146,6 +146,20 @@ impl ReplicaManager {
         closed.and(self.in_each_dir(&|dir| dir.clone().close(broker_epoch)))
     }
 
+    /// Ends a startup that has failed or was interrupted. If the last run shut down cleanly, so does this
+    /// one, because the controller would otherwise no longer trust these replicas. After a crash, it marks
+    /// nothing as clean, so that the next startup still knows of the crash.
+    ///
+    /// # Errors
+    /// As for [`close`](Self::close).
+    pub fn abort_startup(&self) -> Result<(), StorageError> {
+        let Some(previous) = self.previous_broker_epoch() else {
+            self.halt();
+            return Ok(());
+        };
+        self.close(self.components.registry.broker_epoch().unwrap_or(previous))
+    }
+
     /// Runs `work` for all online directories concurrently. Returns the first error.
     fn in_each_dir(
         &self,
@@ -168,10 +182,13 @@ impl ReplicaManager {
         self.components.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
     }
 
-    /// True if synced records were missing at startup. The broker must then register as after an unclean
-    /// shutdown, so that its replicas are not eligible to lead (KIP-966).
-    pub fn started_with_loss(&self) -> bool {
-        self.started_with_loss
+    /// Returns the broker epoch of the last run, which promises that no record is missing (KIP-966). `None`
+    /// unless that run shut down cleanly, all log directories are online and agree on the epoch, and no
+    /// synced records were found missing at startup.
+    pub fn previous_broker_epoch(&self) -> Option<i64> {
+        let has_all_records = self.failed_dirs() == 0 && !self.started_with_loss;
+        let mut epochs = self.components.dirs.opened().iter().map(|dir| dir.storage.previous_broker_epoch());
+        epochs.next()?.filter(|first| has_all_records && epochs.all(|epoch| epoch == Some(*first)))
     }
 
     /// Returns the number of replicas that were found to have lost records since startup.
