@@ -90,6 +90,22 @@ impl SharedDir {
         self.logs.lock().insert(reader.partition().clone(), registered);
     }
 
+    /// Keeps the log start of a log that cannot be opened in Kafka's checkpoint file, because its deleted
+    /// records would otherwise reappear after a repair. The other offsets are reset, so that the repaired log
+    /// is verified.
+    pub(crate) fn register_unopened(&self, partition: &TopicPartition) {
+        if let Some(&start) = self.kafka_checkpoints.log_starts.get(partition) {
+            let offsets = CheckpointOffsets {
+                recovery_point: 0,
+                log_start: Some(start),
+                high_watermark: -1,
+                cleaned: -1,
+            };
+            let registered = RegisteredLog { reader: Weak::new(), closed: Some(offsets) };
+            self.logs.lock().insert(partition.clone(), registered);
+        }
+    }
+
     /// Adds the partition's open log to the next checkpoint.
     pub(crate) fn mark_dirty(&self, partition: &TopicPartition) {
         let open = self.logs.lock().get(partition).and_then(|registered| registered.reader.upgrade());

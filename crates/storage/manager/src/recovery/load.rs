@@ -112,6 +112,7 @@ fn load_directory(
             let needs_checkpoint =
                 matches!(error, StorageError::Overlap { .. }) && shared.last_shutdown.was_ottla();
             loader.failed(partition, error)?;
+            shared.register_unopened(partition);
             if needs_checkpoint {
                 return Ok(LoadReport::default());
             }

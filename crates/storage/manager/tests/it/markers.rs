@@ -352,6 +352,18 @@ fn keeps_all_files_when_a_restored_one_overlaps() {
     }
 }
 
+#[test]
+fn keeps_kafkas_log_start_while_the_log_cannot_be_opened() {
+    let case = Case::new(&["_ _ _", "_ _"]);
+    let restored = case.files.path().join("topic-0").join(format!("{:020}.log", 1));
+    fs::write(&restored, build("_", 1).to_bytes()).expect("writes");
+    fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
+    fs::write(case.files.path().join("log-start-offset-checkpoint"), "0\n1\ntopic 0 2\n").expect("writes");
+    check_refusal(&case, vec![restored.clone()]);
+    fs::remove_file(restored).expect("removes");
+    assert_eq!(case.start().1.log_start(), 2);
+}
+
 /// The file begins after the last synced record, where it could be mistaken for a torn write (OT-17).
 #[test]
 fn keeps_all_files_when_an_overlap_is_behind_the_sync() {
