@@ -73,11 +73,20 @@ impl Log {
             let state = self.reader.state.read();
             (state.active().base, state.active().size)
         };
+        let index_full_at = self.index_full_at();
         let fits = batches.iter().take_while(|batch| {
+            let has_index_room = size < index_full_at;
             size += batch.size_in_bytes() as u64;
-            size <= u64::from(self.config.segment_bytes) && segment_can_hold(base, batch)
+            has_index_room && size <= u64::from(self.config.segment_bytes) && segment_can_hold(base, batch)
         });
         fits.count().max(1)
+    }
+
+    /// Returns the segment size in bytes at which Kafka's time index, with 12 bytes per entry, would
+    /// overflow.
+    fn index_full_at(&self) -> u64 {
+        let entries = u64::from(self.config.segment_index_bytes / 12) + 1;
+        entries * u64::from(self.config.index_interval_bytes.max(1))
     }
 
     /// Begins a new segment if the active one is full, too old, or cannot hold `batch`.
@@ -95,11 +104,9 @@ impl Log {
         } else {
             batch.header.max_timestamp.saturating_sub(active.first_timestamp)
         };
-        // The number of entries that Kafka's time index would have, at 12 bytes each.
-        let kafka_entries = active.size / u64::from(config.index_interval_bytes.max(1));
         let due = active.size + batch.size_in_bytes() as u64 > u64::from(config.segment_bytes)
             || age_ms > config.segment_ms.saturating_sub(config.segment_jitter_ms)
-            || kafka_entries > u64::from(config.segment_index_bytes / 12)
+            || active.size >= self.index_full_at()
             || !segment_can_hold(active.base, batch);
         // The next segment begins at the log end, unless the gap up to `batch` is too large for a segment.
         let base =

@@ -772,3 +772,14 @@ fn finds_corrupt_length_when_searching_a_timestamp() {
     let Err(StorageError::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
     assert!(what.starts_with("a batch is corrupt"), "{what}");
 }
+
+/// A follower can get several batches in one fetch that its leader has appended one at a time.
+#[test]
+fn rolls_between_the_batches_of_one_append_when_the_index_is_full() {
+    let files = TestDir::new();
+    let dir = files.open(options());
+    let config = LogConfig { segment_index_bytes: 12, index_interval_bytes: 1, ..LogConfig::default() };
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
+    log.append(&[0, 1, 2].map(|offset| simple(offset, 10))).expect("appends");
+    assert_eq!(log.reader().segment_count(), 3);
+}
