@@ -208,7 +208,10 @@ fn operator_lines() -> Vec<ApiRegistration<ControllerServices>> {
             incremental_alter_configs::IncrementalAlterConfigs::on_controller(configs(s), s.node_id, loggers)
         }),
         line(command::<ElectLeadersRequest>),
-        line(command::<AlterPartitionReassignmentsRequest>),
+        line(|s| alter_partition_reassignments::AwaitSync {
+            inner: command::<AlterPartitionReassignmentsRequest>(s),
+            image: s.image.clone(),
+        }),
         line(|s| controller::list_partition_reassignments::ListPartitionReassignments {
             image: s.image.clone(),
         }),

@@ -530,8 +530,8 @@ fn lines() -> Vec<ApiRegistration<Services>> {
             alter_configs::AlterConfigsOnBroker { validator: config_validator(s), controller }
         }),
         line(command::<ElectLeadersRequest>),
-        line(|s| alter_partition_reassignments::OnBroker {
-            controller: command::<AlterPartitionReassignmentsRequest>(s),
+        line(|s| alter_partition_reassignments::AwaitSync {
+            inner: command::<AlterPartitionReassignmentsRequest>(s),
             image: s.image.clone(),
         }),
         line(command::<ListPartitionReassignmentsRequest>),

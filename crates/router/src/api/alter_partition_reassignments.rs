@@ -3,17 +3,14 @@
 //! Moves partitions to other brokers, or cancels such moves. Version 1 can forbid a change of the replication
 //! factor.
 
+use futures::FutureExt;
 use ottla_codec::messages::{
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     alter_partition_reassignments_response::{ReassignablePartitionResponse, ReassignableTopicResponse},
 };
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    controller_request::{OnController, PendingChange},
-    controllers::Forwarded,
-    prelude::*,
-};
+use crate::prelude::*;
 
 /// Maximum time that a response waits for leaders to sync their logs. After that, the reassignments continue
 /// in the background.
@@ -47,39 +44,48 @@ impl ControllerRequest for AlterPartitionReassignmentsRequest {
     }
 }
 
-/// Serves the API on a broker.
+/// Delays the response of `inner`, the handler of a broker or a controller.
 ///
 /// Kafka removes replicas immediately if no records have to be copied, whereas Ottla first lets the leader
 /// sync its log to disk. The response waits for that, so that the client's next request sees the same state
 /// as on Kafka.
-pub(crate) struct OnBroker {
-    pub(crate) controller: Forwarded<OnController<AlterPartitionReassignmentsRequest>>,
+pub(crate) struct AwaitSync<H> {
+    pub(crate) inner: H,
     pub(crate) image: Arc<ImageCell>,
 }
 
-impl Handler for OnBroker {
-    type Request = AlterPartitionReassignmentsRequest;
-    type Response = AlterPartitionReassignmentsResponse;
-    const VERSIONS: RangeInclusive<i16> = Self::Request::SUPPORTED;
+impl<H> Handler for AwaitSync<H>
+where
+    H: Handler<Request = AlterPartitionReassignmentsRequest, Response = AlterPartitionReassignmentsResponse>,
+{
+    type Request = H::Request;
+    type Response = H::Response;
+    const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
     fn work(&self, request: RawRequest<'_>) -> WorkClass {
-        self.controller.work(request)
+        self.inner.work(request)
     }
 
-    fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        Authorization::InHandler
+    fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
+        self.inner.authorize(ctx, request)
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let deadline = Instant::now() + MAX_SYNC_WAIT.min(millis(request.timeout_ms) / 2);
-        let pending = self.controller.ask(ctx, request.clone());
-        let mut images = self.image.watch();
-        let synced = async move {
-            let response = pending.await?;
-            let _ = timeout_at(deadline, images.until(|image| !awaits_sync(image, &response))).await;
-            Ok(response)
-        };
-        PendingChange::new(synced).reply_to(request, ctx.api_version)
+        match self.inner.handle(ctx, request) {
+            // A forwarded request has no protocol. The forwarding broker does the waiting instead, because
+            // many clients share its connection to the controller.
+            Reply::Later { answer, holds, next } if ctx.protocol.is_some() => {
+                let mut images = self.image.watch();
+                let answer = async move {
+                    let response = answer.await;
+                    let _ = timeout_at(deadline, images.until(|image| !awaits_sync(image, &response))).await;
+                    response
+                };
+                Reply::Later { answer: answer.boxed(), holds, next }
+            }
+            reply => reply,
+        }
     }
 }
 

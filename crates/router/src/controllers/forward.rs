@@ -82,20 +82,10 @@ impl<H: Handler<Request = R, Response = R::Response>, R: ControllerRequest> Hand
         if let Some(refused) = request.check_on_arrival(ctx) {
             return refused;
         }
-        PendingChange::new(self.ask(ctx, request.clone())).reply_to(request, ctx.api_version)
-    }
-}
-
-impl<H: Handler<Request = R, Response = R::Response>, R: ControllerRequest> Forwarded<H> {
-    /// Returns the active controller's response.
-    pub(crate) fn ask(
-        &self,
-        ctx: &RequestContext,
-        request: R,
-    ) -> impl Future<Output = Result<R::Response, ApiError>> + Send + use<H, R> {
-        let typed = TypedRequest { local_handler: self.local_handler.clone(), request };
+        let typed = TypedRequest { local_handler: self.local_handler.clone(), request: request.clone() };
         let result = self.controllers.forward(ctx.clone(), Box::new(typed));
-        result.map(|result| result.map(restore_type).map_err(ApiError::from))
+        let result = result.map(|result| result.map(restore_type).map_err(ApiError::from));
+        PendingChange::new(result).reply_to(request, ctx.api_version)
     }
 }
 
