@@ -78,7 +78,8 @@ def _areas(tests: dict[Verdict, list[str]]) -> str:
 
 def _failed(tests: list[str]) -> list[str]:
     names = "\n".join(f"- `{test}`" for test in tests)
-    return ["## Failed", "These tests failed in that run. Bugs that are still open are [known issues](known-issues.md).", names] if tests else []
+    text = "These tests failed in that run. Bugs that are still open are [known issues](known-issues.md)."
+    return ["## Failed", text, names] if tests else []
 
 
 def _quarantined(outcome: Outcome) -> list[str]:
