@@ -12,8 +12,9 @@ import pytest
 
 from harness import settings
 from harness.checks import takeover
+from harness.clients import rdkafka
 from harness.clients.load import Load, Plan
-from harness.nodes import kafka3, view
+from harness.nodes import kafka3, view, voters
 from harness.nodes.cluster import Cluster, Node
 from harness.nodes.mixed import TOPIC, judge
 from harness.topics import GROUP, make_topic
@@ -226,3 +227,47 @@ def test_kafka_starts_after_a_vote_for_a_node_that_does_not_exist(new_cluster, v
     node.become("kafka", version).start()
     view.until_whole(cluster, "first", 1)
     assert json.loads(file.read_text())["leaderEpoch"] > 7
+
+
+@pytest.mark.explore
+def test_kafka_elects_the_intact_replica_after_an_interrupted_startup_and_a_lost_disk(new_cluster):
+    """The last two brokers to stop stay eligible. If the first of them lost that with its interrupted startup, Kafka
+    would elect the empty replica of the last one, and truncate the others."""
+    cluster = new_cluster("1+3", kind="kafka").start()
+    lagging, intact, emptied = cluster.brokers
+    make_topic(cluster, "kept", 1)
+    values = [str(number) for number in range(100)]
+    rdkafka.produce(cluster.bootstrap, "kept", [{"value": value} for value in values])
+    for node in [lagging, intact, emptied, *cluster.controllers]:
+        node.terminate()
+    assert interrupt_startup(intact) >= 0
+    intact.become("kafka")
+    shutil.rmtree(emptied.data)
+    cluster.start()
+    view.until_whole(cluster, "kept", 1)
+    assert rdkafka.values(cluster.bootstrap, "kept", 1) == {0: values}
+
+
+@pytest.mark.explore
+def test_switches_after_kafka_has_replaced_a_voter_that_lost_its_disk_during_the_switch(new_cluster):
+    cluster = new_cluster("3+1", kind="kafka", quorum="dynamic").start()
+    make_topic(cluster, "first", 1, copies=1)
+    stop_together(cluster.controllers)
+    lost, other = cluster.controllers[:2]
+    old_id = lost.directory_id
+    lost.lose_metadata(everything=True)
+    for node in cluster.controllers:
+        node.become("ottla").begin()
+    until("the advice", lambda: "start Kafka again, replace that voter" in other.log)
+    stop_together(cluster.controllers)
+    for node in cluster.controllers[1:]:
+        node.become("kafka").start()
+    voters.remove(cluster, lost.number, old_id)
+    # Kafka halts on an empty disk if the other voters still name its node as the leader.
+    lost.become("kafka").start()
+    voters.add(cluster, lost)
+    until("the new voter", lambda: voters.whole(cluster))
+    stop_together(cluster.controllers)
+    start_as(cluster, cluster.controllers, "ottla")
+    make_topic(cluster, "second", 1, copies=1)
+    view.until_whole(cluster, "first", 1)
