@@ -2,7 +2,7 @@
 //!
 //! Unlike Kafka's tools, they follow Cargo's command line conventions. Each subject has a module with a
 //! `Command` enum, whose doc comments are the text of `--help`, and a function `run`, which receives the
-//! [`Connection`] and the [`Output`] and returns the exit code. Errors are `anyhow` errors that begin in
+//! [`Connection`] and the `Output` and returns the exit code. Errors are `anyhow` errors that begin in
 //! lowercase and end with the remedy.
 
 mod acl;
