@@ -206,8 +206,9 @@ def test_needs_little_memory_when_many_checks_are_large(new_broker, memory_limit
     idle = memory(broker)["VmHWM"]
     with ThreadPoolExecutor(16) as pool:
         assert all("at /errors:" in reason for reason in pool.map(attack, range(16)))
-    workers = min(8, len(os.sched_getaffinity(0)))
-    assert memory(broker)["VmHWM"] - idle < (20 + 8 * workers) << 20 and limit.kills == 0
+    # A check takes 7 MiB, and so do all requests together. One check runs for each worker, but at least four.
+    concurrent = max(4, min(8, len(os.sched_getaffinity(0))))
+    assert memory(broker)["VmHWM"] - idle < (12 + 8 * concurrent) << 20 and limit.kills == 0
 
 
 @pytest.mark.long
