@@ -227,7 +227,7 @@ def test_loads_only_what_it_sends_when_memory_is_small(new_node):
 
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka does not start with 128 MiB")
-# Forty consumers keep a processor busy. If they are starved, the kernel evicts the pages that wait for them (OT-124).
+# Forty consumers keep a processor busy.
 @pytest.mark.parametrize("consumers", [1, 6, pytest.param(40, marks=pytest.mark.heavy)])
 def test_reads_a_backlog_once_when_the_container_is_small(new_node, memory_limit, consumers):
     broker, disk = new_node()

@@ -66,6 +66,7 @@ fn hints_change_neither_the_size_nor_the_bytes() {
         file.sync_data().expect("syncs");
         drop_cached_pages(&File::open(named.path()).expect("opens")).expect("needs no write access");
         prefetch(&file, 0, None);
+        evict(&file, 0, std::num::NonZeroU64::MIN);
         assert_eq!(first_lost_block(&file), None);
         assert_eq!(fs::read(named.path()).expect("reads"), bytes);
     }

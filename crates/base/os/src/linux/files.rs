@@ -44,6 +44,11 @@ pub fn prefetch(file: &File, position: u64, len: Option<NonZeroU64>) {
     let _ = fadvise(file, position, len, Advice::WillNeed);
 }
 
+/// Asks the kernel to drop `len` bytes from the page cache. This is only a hint, and loses no writes.
+pub fn evict(file: &File, position: u64, len: NonZeroU64) {
+    let _ = fadvise(file, position, Some(len), Advice::DontNeed);
+}
+
 /// Drops the pages of a synced file from the page cache, so that later reads show what is on the disk.
 pub fn drop_cached_pages(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)

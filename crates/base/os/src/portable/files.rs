@@ -29,6 +29,9 @@ pub fn read_uncached(_: &File, _: &mut [u8], _: u64) -> Result<usize, Errno> {
 /// Leaves it to the kernel to read ahead.
 pub fn prefetch(_: &File, _: u64, _: Option<NonZeroU64>) {}
 
+/// Leaves it to the kernel to evict pages.
+pub fn evict(_: &File, _: u64, _: NonZeroU64) {}
+
 /// Invalidates the cached pages of a synced file through a mapping. macOS then reads them from the disk
 /// again, while Linux ignores the request.
 #[expect(unsafe_code, reason = "no library has a safe call for this; see SAFETY")]

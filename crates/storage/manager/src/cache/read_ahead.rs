@@ -35,6 +35,8 @@ pub struct ReadAheadBudget {
     used: AtomicUsize,
     /// Monotonic time until which the budget is scarce.
     scarce_until: Mutex<Duration>,
+    /// Monotonic time until which it is crowded.
+    crowded_until: Mutex<Duration>,
 }
 
 /// Bytes reserved from the budget. They are released when the lease is dropped.
@@ -48,7 +50,12 @@ impl ReadAheadBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit, used: AtomicUsize::new(0), scarce_until: Mutex::default() })
+        Arc::new(Self {
+            limit,
+            used: AtomicUsize::new(0),
+            scarce_until: Mutex::default(),
+            crowded_until: Mutex::default(),
+        })
     }
 
     /// Returns the leased bytes. Each response can exceed the limit by up to 1 MiB.
@@ -77,6 +84,9 @@ impl ReadAheadBudget {
         if used.saturating_add(wanted) > self.limit {
             *self.scarce_until.lock() = now + SCARCE_FOR;
         }
+        if used / 2 > self.limit {
+            *self.crowded_until.lock() = now + SCARCE_FOR;
+        }
         Some(Lease { bytes: granted(used)?, budget: Arc::clone(self) })
     }
 
@@ -84,6 +94,11 @@ impl ReadAheadBudget {
     /// then be evicted before they are used.
     pub(crate) fn is_scarce(&self, now: Duration) -> bool {
         now < *self.scarce_until.lock()
+    }
+
+    /// True if twice the limit was recently in use, which takes many consumers and little memory.
+    pub(crate) fn is_crowded(&self, now: Duration) -> bool {
+        now < *self.crowded_until.lock()
     }
 }
 
@@ -119,6 +134,7 @@ mod tests {
         assert!(budget.is_scarce(NOW) && !budget.is_scarce(NOW + SCARCE_FOR));
         drop((first, second, third));
         assert_eq!(budget.used(), 0);
+        assert!(!budget.is_crowded(NOW));
     }
 
     #[test]
@@ -127,5 +143,6 @@ mod tests {
         let leases: Vec<_> = (0..40).filter_map(|_| budget.lease(MIB, usize::MAX, true, NOW)).collect();
         assert_eq!(leases.len(), 40);
         assert!(budget.used() < 24 * MIB);
+        assert!(budget.is_crowded(NOW) && !budget.is_crowded(NOW + SCARCE_FOR));
     }
 }

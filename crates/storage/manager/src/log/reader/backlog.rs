@@ -88,6 +88,9 @@ impl LogReader {
         let used_disk = read_before.is_none() || read_before != ottla_os::thread_disk_read_bytes();
         if used_disk {
             shared.background.record_disk_read();
+            if shared.read_ahead.is_crowded(now) {
+                self.evict_before(&view, start);
+            }
         }
         Ok(Some(VerifiedRange {
             view,
@@ -110,6 +113,17 @@ impl LogReader {
         let is_surplus =
             last.bytes.start > bytes.start && last.bytes.end > bytes.end && last.offsets.end <= bound;
         Ok(bytes.start..if is_surplus { last.bytes.start } else { last.bytes.end.min(bytes.end) })
+    }
+
+    /// Drops the bytes that the consumer has got with its previous read from the page cache.
+    ///
+    /// Verifying and sending a page uses it twice, and Linux keeps such pages longest. In a small container,
+    /// they would displace the pages that have just been loaded for other consumers.
+    fn evict_before(&self, view: &SegmentView, start: u64) {
+        let from = start.saturating_sub(MIN_READ as u64);
+        if let (Ok(file), Some(len)) = (self.open_segment(&view.handle), NonZeroU64::new(start - from)) {
+            ottla_os::evict(&file, from, len);
+        }
     }
 
     /// Prefetches exactly this range. The following read then finds its pages cached, which keeps the kernel
