@@ -31,7 +31,7 @@ from harness.wire.transactional import TRANSACTIONAL
 METADATA_TOPIC = "__remote_log_metadata"
 #: The special timestamps of ListOffsets.
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LAST_TIERED, FIRST_PENDING = -1, -2, -3, -4, -5, -6
-OFFSET_OUT_OF_RANGE, INVALID_CONFIG, OFFSET_MOVED_TO_TIERED_STORAGE = 1, 40, 109
+OFFSET_OUT_OF_RANGE, REQUEST_TIMED_OUT, INVALID_CONFIG, OFFSET_MOVED_TO_TIERED_STORAGE = 1, 7, 40, 109
 
 #: The records of `fill` in one batch and in one segment, and the bytes of each.
 BATCH_RECORDS, SEGMENT_RECORDS = 5, 10
@@ -128,11 +128,19 @@ def delete_records(leader, topic: str, below: int) -> None:
 
 
 def list_offset(leader, topic: str, timestamp: int, partition: int = 0) -> dict:
-    """Returns the partition of a response to ListOffsets 11, or version 10 if that knows the timestamp."""
+    """Returns the partition of a response to ListOffsets 11, or version 10 if that knows the timestamp.
+
+    Only Kafka is asked again after REQUEST_TIMED_OUT. Its `DelayedRemoteListOffsets` checks twice whether a search in
+    the store is done, and returns that error at once if the search finishes between the two checks."""
     request = requests.list_offsets(11 if timestamp == FIRST_PENDING else 10, topic, timestamp, partition)
-    with Connection(leader) as connection:
-        response = connection.ask(request.api, request.version, request.body | {"TimeoutMs": 30_000})
-    return requests.only_partition(response, topic, partition)
+
+    def attempt() -> dict | None:
+        with Connection(leader) as connection:
+            response = connection.ask(request.api, request.version, request.body | {"TimeoutMs": 30_000})
+        found = requests.only_partition(response, topic, partition)
+        return None if found["ErrorCode"] == REQUEST_TIMED_OUT and leader.target == "kafka" else found
+
+    return until(f"Kafka's search for {timestamp} in {topic}-{partition}", attempt)
 
 
 def offset(leader, topic: str, timestamp: int, partition: int = 0) -> int | None:

@@ -34,7 +34,9 @@ class Orders(tiering.History):
     def check(self) -> None:
         """Also seeks by time."""
         super().check()
-        assert {time: tiering.offset(self.leader, TOPIC, time) for time in self.times} == self.times
+        for time, offset in self.times.items():
+            found = tiering.list_offset(self.leader, TOPIC, time)
+            assert (found["ErrorCode"], found["Offset"]) == (0, offset), f"{self.leader.target} sought {time}"
 
 
 @pytest.mark.parametrize("compression", [False, True], ids=["plain", "compressed"])
