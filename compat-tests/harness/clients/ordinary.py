@@ -19,6 +19,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 from confluent_kafka import Consumer, KafkaException, Producer
@@ -42,7 +43,8 @@ def _now_ms() -> int:
 class Applications:
     """The running programs and their reports so far. Use: `with Applications(...) as applications:`."""
 
-    def __init__(self, bootstrap: str, topic: str, *options: str):
+    def __init__(self, bootstrap: str, topic: str, *options: str, clients: Sequence[str] = CLIENTS):
+        self._clients = clients
         self._arguments = [topic, f"bootstrap.servers={bootstrap}", *options]
         #: The name of the phase to which new reports belong.
         self.phase = "start"
@@ -62,7 +64,7 @@ class Applications:
 
     def start(self) -> None:
         """Starts the programs, each time with the same group ids and transactional ids."""
-        for client in CLIENTS:
+        for client in self._clients:
             process = start_program(client, "Ordinary", __name__, [*self._arguments, f"application={client}"])
             listener = threading.Thread(target=self._listen, args=(client, process), daemon=True)
             listener.start()
@@ -72,7 +74,7 @@ class Applications:
         """Lets the programs close their clients. A program that does not end is killed, and counts as an error."""
         for process, _ in self._programs:
             process.stdin.close()
-        for client, (process, listener) in zip(CLIENTS, self._programs):
+        for client, (process, listener) in zip(self._clients, self._programs):
             with suppress(subprocess.TimeoutExpired):
                 process.wait(settings.PATIENCE)
             process.kill()
@@ -102,9 +104,10 @@ class Applications:
         """Waits until each application has written or read a new record in every partition. Returns those that fail."""
         since = _now_ms()
         is_idle = lambda name: any(self._newest.get((name, index), 0) < since for index in range(PARTITIONS))
+        started = [name for name in APPLICATIONS if name.startswith(tuple(self._clients))]
         with suppress(AssertionError):
-            until("the applications to work", lambda: not any(map(is_idle, APPLICATIONS)))
-        return [name for name in APPLICATIONS if is_idle(name)]
+            until("the applications to work", lambda: not any(map(is_idle, started)))
+        return [name for name in started if is_idle(name)]
 
     def until_working(self) -> None:
         """Fails if an application is stalled."""

@@ -485,7 +485,12 @@ def test_clients_recover_when_a_pause_refuses_acks_1(new_cluster, new_taps):
 
 @pytest.mark.root("each node has its own network namespace")
 def test_clients_recover_when_coordinator_learns_a_partition(new_cluster, new_taps):
-    """librdkafka adds partitions to its transactions by itself, and gets Kafka's errors for that."""
+    """librdkafka does not get this error, because it adds partitions to its transactions by itself.
+
+    It stays out, because two of its own bugs would decide the test. After UNKNOWN_TOPIC_OR_PARTITION it aborts a
+    transaction that has not begun, which is fatal on Kafka too. And if the tap closes the connection of its consumer's
+    first Metadata request, the consumer can postpone its join for minutes."""
+    clients = ["java", "franz-go"]
     cluster = new(new_cluster, "1+2", PATIENT, hosts="ipv4")
     tap, outdated_tap = new_taps(cluster)
     start_with(cluster, [2], [3], [[2]] * (PARTITIONS - 1))
@@ -505,8 +510,8 @@ def test_clients_recover_when_coordinator_learns_a_partition(new_cluster, new_ta
         grown = {"Name": TOPIC, "Count": PARTITIONS, "Assignments": [{"BrokerIds": [leader.number]}]}
         assert error_in(connection.ask("CreatePartitions", 3, {"Topics": [grown], "TimeoutMs": 30_000})) == 0
     until("the new partition", lambda: len(view.partitions_by(leader, TOPIC)) == PARTITIONS)
-    with Applications(tap.bootstrap, TOPIC) as applications:
-        until_met(tap, NOT_ENOUGH_REPLICAS, "Produce", clients=["java", "franz-go"])
+    with Applications(tap.bootstrap, TOPIC, clients=clients) as applications:
+        until_met(tap, NOT_ENOUGH_REPLICAS, "Produce", clients=clients)
         cluster.network.heal()
         until("the coordinator's metadata", lambda: len(view.partitions_by(coordinator, TOPIC)) == PARTITIONS)
         outdated_tap.heal()
