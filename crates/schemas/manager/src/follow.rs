@@ -44,10 +44,11 @@ impl Subscriber for Service {
 
     fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<TopicLeader> {
         if self.loaded().is_some_and(|copy| copy.topic != topic) {
+            // Logging an error waits for the output, so discard the copy first.
+            self.copy.send_replace(None);
             if !self.is_mirrored() {
                 error!("{TOPIC} was deleted, so its schemas are lost. {LOSS_REMEDY}");
             }
-            self.copy.send_replace(None);
         }
         let topic_leader = TopicLeader { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
         self.clients.topic_leader.send_replace(topic_leader);
@@ -152,8 +153,8 @@ impl Service {
         let response =
             match self.send_to_leader(topic_leader, request_at(copy.position, SchemasAction::Read)).await {
                 Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                    error!("{TOPIC} has lost records, so the schema registry loads it again");
                     self.copy.send_replace(None);
+                    error!("{TOPIC} has lost records, so the schema registry loads it again");
                     return Err(failure.reason);
                 }
                 result => result.map_err(|failure| failure.reason)?,
