@@ -10,6 +10,7 @@ from harness import balancing, recipes, restores, settings, tiering
 from harness.clients import rdkafka
 from harness.clients.registry import TOPIC, Answer, Api, address, enable, record, stored, switch_off, switch_on
 from harness.disks import consent
+from harness.disks.calls import slow_log
 from harness.disks.machines import QUICK
 from harness.nodes import view
 from harness.stores import s3
@@ -130,6 +131,19 @@ def test_continues_the_ids_when_the_topic_is_deleted(new_broker):
     assert balancing.run(broker, "forget", "schema-ids", "--yes").status == 0
     switch_on(broker)
     assert Ids().add(broker, *CONTEXTS) == [1, 1]
+
+
+@pytest.mark.long
+@pytest.mark.root("strace attaches to the broker")
+def test_serves_no_lost_schema_once_it_has_logged_the_loss(new_broker):
+    broker = new_broker(address()).start()
+    admin = rdkafka.admin(broker.bootstrap)
+    Ids().add(broker, "")
+    with slow_log(broker):
+        deletion = admin.delete_topics([TOPIC])[TOPIC]
+        until("the error line", lambda: f"ERROR {TOPIC} was deleted" in broker.log, pause=0.001)
+        assert Api(broker).get("/subjects") == []
+    deletion.result(settings.PATIENCE)
 
 
 @pytest.mark.long
