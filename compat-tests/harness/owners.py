@@ -20,6 +20,15 @@ def configs_version(store: Path) -> int:
     return max((int(path.name.rpartition("-")[2]) for path in names), default=0)
 
 
+def until_configs_version(store: Path, above: int = 0) -> int:
+    """Waits until the stored version of the configs is higher than `above`, and returns it.
+
+    The version follows a config change with a short delay. A copy of the metadata from that time counts as rolled
+    back later, which suspends deletions and metadata backups."""
+    until("a new version of the configs", lambda: configs_version(store) > above)
+    return configs_version(store)
+
+
 def raise_retention(broker, store: Path, topic: str) -> None:
     """Offloads the offsets 0 to 29 of a topic without retention, on a broker that was never started. Keeps a copy
     of older metadata, in which the topic retains only one segment."""
@@ -35,7 +44,7 @@ def raise_retention(broker, store: Path, topic: str) -> None:
     tiering.configure(broker.start(), topic, {"retention.bytes": "-1"})
     tiering.fill(broker, topic, 35)
     tiering.until_remote(broker, topic, 30)
-    until("a new version of the configs", lambda: configs_version(store) > before)
+    until_configs_version(store, before)
 
 
 def start_with_old_metadata(broker) -> None:

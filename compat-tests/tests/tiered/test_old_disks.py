@@ -188,7 +188,7 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
     tiering.configure(broker, "orders", {"retention.bytes": "-1"})
     tiering.fill(broker, "orders", 35)
     tiering.until_remote(broker, "orders", 30)
-    until("a new version of the configs", lambda: owners.configs_version(store) > before)
+    owners.until_configs_version(store, before)
     broker.kill()
     shutil.rmtree(broker.data)
     put_old_disk_back(controller)
@@ -209,7 +209,9 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
 @pytest.mark.long
 def test_keeps_the_backup_of_a_compacted_log_when_disk_is_old(node, store):
     """The new records have the same offsets and leader epochs as the lost ones."""
+    before = owners.until_configs_version(store)
     tiering.fill(node, rdkafka.create_topic(node.bootstrap, "state", config=COMPACT), 5, key=b"key")
+    owners.until_configs_version(store, before)
     copy_disk(node)
     tiering.fill(node, "state", 5, key=b"key")
     until_compacted_backed_up(node)

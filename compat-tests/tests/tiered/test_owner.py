@@ -12,7 +12,7 @@ from harness.clients import rdkafka
 from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.nodes import view
-from harness.owners import claim, configs_version, raise_retention, start_with_old_metadata
+from harness.owners import claim, configs_version, raise_retention, start_with_old_metadata, until_configs_version
 from harness.paths import exchange
 from harness.restores import (
     BACKUPS,
@@ -168,7 +168,7 @@ def test_claims_no_empty_directory_when_it_has_only_backups(make, store):
     topic = rdkafka.create_topic(broker.bootstrap, "state", config={"cleanup.policy": "compact"})
     tiering.fill(broker, topic, 5, key=b"key")
     until_compacted_backed_up(broker)
-    until("the evidence of the claim", lambda: configs_version(store))
+    until_configs_version(store)
     other = store.with_name("other")
     other.mkdir()
     exchange(store, other)
@@ -261,12 +261,12 @@ def test_brokers_take_turns_raising_the_version_under_kafka_controllers(new_clus
     rdkafka.create_topic(first.bootstrap, "orders", config={"cleanup.policy": "compact"})
     log = controller.data / "__cluster_metadata-0" / f"{0:020}.log"
     writes = lambda: log.read_bytes().count(b"ottla.state.local.bucket.configs")
-    until("the first version", lambda: configs_version(store))
+    until_configs_version(store)
     before, changes = writes(), 8
     for size in range(changes):
         version = configs_version(store)
         tiering.configure(first, "orders", {"max.message.bytes": str(5000 + size)})
-        until("the next version", lambda old=version: configs_version(store) > old)
+        until_configs_version(store, version)
     # On a slow machine, the second broker's turn can come before the first one has finished.
     assert 0 < writes() - before < 2 * changes
     assert not any("suspended deletions" in broker.log for broker in cluster.brokers)

@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from harness import tiering
+from harness import owners, tiering
 from harness.clients import rdkafka
 from harness.nodes import acls, certificates, sasl, view
 from harness.nodes.broker import Broker
@@ -179,8 +179,9 @@ def test_names_records_when_they_expire_at_the_start(node):
 
 
 @pytest.mark.long
-def test_backs_up_changes_when_leader_epochs_went_back(node, tmp_path):
+def test_backs_up_changes_when_leader_epochs_went_back(node, store, tmp_path):
     tiering.offloaded(node.start(), "orders")
+    owners.until_configs_version(store)
     node.terminate()
     shutil.copytree(node.data, tmp_path / "outdated")
     for _ in range(3):
