@@ -10,7 +10,8 @@
 //! 2. At the leader's next heartbeat, the controller chooses a [`Remedy`] for each partition with an in-sync
 //!    follower that cannot reach it. It *hands over* the leadership to a better connected in-sync replica if
 //!    the ISR would otherwise fall below `min.insync.replicas`, or if most replicas cannot reach the leader.
-//!    Otherwise it removes those followers from the ISR, provided that enough replicas remain.
+//!    Otherwise it removes those followers from the ISR, provided that enough replicas remain. It does
+//!    neither while the reports of the partition's replicas are still changing.
 //! 3. After a handover, the old leader counts as *deposed* for one session timeout, during which it is kept
 //!    out of ISRs so that it does not stall writes again.
 //!
@@ -33,6 +34,8 @@ use crate::{
 pub(crate) struct Reachability {
     /// For each broker with a broken link, the brokers that it cannot reach.
     reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// For each broker, the time at which its report last changed.
+    changed_at: BTreeMap<NodeId, Millis>,
     /// Cache of the leaders that an in-sync follower cannot reach, valid for this metadata offset. One report
     /// can name hundreds of brokers, and without the cache each of their heartbeats would scan all
     /// partitions.
@@ -53,13 +56,17 @@ enum Remedy {
 
 impl Reachability {
     pub(crate) fn forget(&mut self, id: NodeId) {
-        self.store_report(id, BTreeSet::new());
+        if self.reports.remove(&id).is_some() {
+            self.unreachable_leaders = None;
+        }
+        self.changed_at.remove(&id);
         self.deposed.remove(&id);
     }
 
-    fn store_report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>) {
+    fn store_report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>, now: Millis) {
         if self.reports.remove(&id).unwrap_or_default() != unreachable {
             self.unreachable_leaders = None;
+            self.changed_at.insert(id, now);
         }
         if !unreachable.is_empty() {
             self.reports.insert(id, unreachable);
@@ -85,6 +92,11 @@ impl Reachability {
 
     fn cannot_reach(&self, from: NodeId, to: NodeId) -> bool {
         from != to && self.reports.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
+    }
+
+    /// True if the report of one of `brokers` has changed after `time`.
+    fn has_changed_after(&self, brokers: &[NodeId], time: Millis) -> bool {
+        brokers.iter().any(|id| self.changed_at.get(id).is_some_and(|at| *at > time))
     }
 
     /// True if the broker's leadership was handed over within the last session timeout.
@@ -148,7 +160,7 @@ impl DecisionBuilder<'_, '_> {
             .get(&CONNECTIVITY_TAG)
             .and_then(|it| ReachabilityReport::decode(it));
         let Some(report) = report else { return self.soft_state.reachability.forget(id) };
-        self.soft_state.reachability.store_report(id, report.unreachable.clone());
+        self.soft_state.reachability.store_report(id, report.unreachable.clone(), self.ctx.now);
         // Wait for the next heartbeat if this decision already has records, because the image does not show
         // them yet.
         let is_unreachable = is_steady
@@ -205,6 +217,10 @@ impl DecisionBuilder<'_, '_> {
     fn repair_partitions_of(&mut self, leader: NodeId, report: &ReachabilityReport) {
         let state = self.state;
         let is_led = |partition: &Partition| partition.leader == leader;
+        // Brokers notice the beginning and the end of one failure at slightly different times. In between,
+        // their reports describe a network that has never existed, so they must first be stable for a ninth
+        // of the session timeout, which is one second by default.
+        let recently = self.ctx.now.plus(-state.settings.broker_session_timeout_ms / 9);
         for topic in topics_with(&state.image, &is_led) {
             let min_isr = self.election_config(topic).min_isr;
             // A handover could lose records written with `acks=1`, so the leader must have reported that its
@@ -214,6 +230,9 @@ impl DecisionBuilder<'_, '_> {
             for (index, partition) in topic.iter().filter(|(_, partition)| is_led(partition)) {
                 if self.records.len() >= MAX_CHANGES_PER_DECISION {
                     return;
+                }
+                if self.soft_state.reachability.has_changed_after(&partition.replicas, recently) {
+                    continue;
                 }
                 let is_live =
                     |node: &NodeId| state.is_active(*node) && dir_online(&state.image, partition, *node);
@@ -280,11 +299,11 @@ mod tests {
         let mut reach = reach(&[(2, 1)]);
         assert!(reach.is_unreachable_leader(1, &image(&ALL), 7));
         let shrunk = image(&[1, 3]);
-        reach.store_report(2, [1].into());
+        reach.store_report(2, [1].into(), Millis(0));
         reach.forget(3);
         assert!(reach.is_unreachable_leader(1, &shrunk, 7), "the result for this offset is known");
         assert!(!reach.is_unreachable_leader(1, &shrunk, 8));
-        reach.store_report(3, [1].into());
+        reach.store_report(3, [1].into(), Millis(0));
         assert!(reach.is_unreachable_leader(1, &shrunk, 8));
     }
 
