@@ -4,12 +4,15 @@ import java.io.File;
 import java.io.IOException;
 import java.net.Socket;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.TreeSet;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
@@ -27,13 +30,37 @@ import org.apache.kafka.storage.internals.log.LogSegment;
 /** Emulates a partition on one broker, and its log. */
 record ReplicaView(BrokerView broker, TopicPartition topicPartition) {
 
-    /** Returns the replica's directory, or null. */
+    /**
+     * Returns the replica's directory, or null. A move to another log dir ends with two renames, between which no directory
+     * has the partition's name. Kafka's tests cannot see that moment, so this waits up to 5 s for the second rename.
+     */
     File dir() {
+        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(5);
+        while (true) {
+            // This must be read first, because the move may end during the search.
+            boolean isMoving = hasFutureDir();
+            File dir = currentDir();
+            if (dir != null || !isMoving || System.nanoTime() > deadline) {
+                return dir;
+            }
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(1));
+        }
+    }
+
+    private File currentDir() {
         return new LogsView(broker).liveLogDirs().stream()
             .map(logDir -> new File(logDir, topicPartition.toString()))
             .filter(File::exists)
             .findFirst()
             .orElse(null);
+    }
+
+    private boolean hasFutureDir() {
+        return new LogsView(broker).liveLogDirs().stream()
+            .map(File::list)
+            .filter(Objects::nonNull)
+            .flatMap(Arrays::stream)
+            .anyMatch(name -> name.startsWith(topicPartition + ".") && name.endsWith("-future"));
     }
 
     String parentDir() {
