@@ -93,6 +93,19 @@ def test_keeps_the_follower_when_its_lag_limit_is_set(new_cluster):
 
 
 @pytest.mark.long
+def test_hands_over_before_the_followers_exceed_a_short_lag_limit(new_cluster):
+    """docs/networks.md names this limit for the default session timeout and heartbeat interval."""
+    cluster = new_cluster("1+3", hosts="ipv4", overrides={"replica.lag.time.max.ms": "10000"}).start()
+    victim, *others = cluster.brokers
+    writes.create(cluster, "t", [[2, 3, 4]])
+    until("a first write", lambda: writes.accepts(victim, "t", 0))
+    for other in others:
+        cluster.network.drop(other.number, victim.number, victim.port)
+    assert not writes.accepts(victim, "t", 0)
+    until("another leader", lambda: any(writes.accepts(other, "t", 0) for other in others))
+
+
+@pytest.mark.long
 def test_elects_the_bridge_when_all_replicas_are_needed(new_cluster):
     cluster = start(new_cluster, "1+3", {"min.insync.replicas": "3"})
     cluster.network.cut(2, 3)
