@@ -11,7 +11,7 @@
 //!    follower that cannot reach it. It *hands over* the leadership to a better connected in-sync replica if
 //!    the ISR would otherwise fall below `min.insync.replicas`, or if most replicas cannot reach the leader.
 //!    Otherwise it removes those followers from the ISR, provided that enough replicas remain. It does
-//!    neither while the reports of the partition's replicas are still changing.
+//!    neither while the reports about the links between the partition's replicas are still changing.
 //! 3. After a handover, the old leader counts as *deposed* for one session timeout, during which it is kept
 //!    out of ISRs so that it does not stall writes again.
 //!
@@ -34,8 +34,8 @@ use crate::{
 pub(crate) struct Reachability {
     /// For each broker with a broken link, the brokers that it cannot reach.
     reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// For each broker, the time at which its report last changed.
-    changed_at: BTreeMap<NodeId, Millis>,
+    /// For each broker, the time at which its report about each other broker last changed.
+    changed_at: BTreeMap<NodeId, BTreeMap<NodeId, Millis>>,
     /// Cache of the leaders that an in-sync follower cannot reach, valid for this metadata offset. One report
     /// can name hundreds of brokers, and without the cache each of their heartbeats would scan all
     /// partitions.
@@ -64,9 +64,9 @@ impl Reachability {
     }
 
     fn store_report(&mut self, id: NodeId, unreachable: BTreeSet<NodeId>, now: Millis) {
-        if self.reports.remove(&id).unwrap_or_default() != unreachable {
+        for other in self.reports.remove(&id).unwrap_or_default().symmetric_difference(&unreachable) {
             self.unreachable_leaders = None;
-            self.changed_at.insert(id, now);
+            self.changed_at.entry(id).or_default().insert(*other, now);
         }
         if !unreachable.is_empty() {
             self.reports.insert(id, unreachable);
@@ -94,9 +94,10 @@ impl Reachability {
         from != to && self.reports.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
     }
 
-    /// True if the report of one of `brokers` has changed after `time`.
+    /// True if the report about a link between two of `brokers` has changed after `time`.
     fn has_changed_after(&self, brokers: &[NodeId], time: Millis) -> bool {
-        brokers.iter().any(|id| self.changed_at.get(id).is_some_and(|at| *at > time))
+        let mut links = brokers.iter().filter_map(|from| self.changed_at.get(from));
+        links.any(|links| brokers.iter().any(|to| links.get(to).is_some_and(|at| *at > time)))
     }
 
     /// True if the broker's leadership was handed over within the last session timeout.
