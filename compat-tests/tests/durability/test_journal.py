@@ -135,8 +135,9 @@ def test_writes_a_few_times_when_a_request_has_many_partitions(new_cluster, slow
     device = slow_disk(cluster.nodes[1], file_system)
     orders = Orders(cluster.start(), 200)
     device.sync()
-    # The partitions whose appends end during a write share the next one.
-    device.limit(ms=20)
+    # The partitions whose appends end during a write share the next one, and five writes can overlap. A write must
+    # therefore take longer than the appends of a whole request, or the count would measure the processor's speed.
+    device.limit(ms=200)
     writes = []
     for _ in range(9):
         device.take()

@@ -20,7 +20,8 @@ from harness.wire import raw, requests
 from harness.wire.connection import Connection
 
 PARTITIONS = 200
-LATENCY_MS = 20
+#: On a faster disk, commits end while a busy processor is still appending, so the counts would measure its speed.
+LATENCY_MS = 100
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka syncs its logs one after the other, or not at all"),
