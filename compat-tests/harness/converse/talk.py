@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 
 from harness import settings
+from harness.checks import metrics
 from harness.converse import batches
 from harness.converse.mask import Mask
 from harness.converse.steps import Step
@@ -28,6 +29,8 @@ CHANGES = {
 ENDS = {"EndTxn", "InitProducerId"}
 #: Maximum time until a response, in seconds. A missing response also counts as a difference.
 PATIENCE = settings.PATIENCE / 4
+#: Counts each partition of a Fetch when the broker first reads it.
+FETCHES = metrics.sample("kafka_server_brokertopicmetrics_totalfetchrequests_total")
 
 
 class Talk:
@@ -56,6 +59,8 @@ class Talk:
     def take(self, step: Step) -> None:
         """Sends a step, and waits for its response unless the step is pipelined."""
         deadline = time.monotonic() + PATIENCE / 3
+        if step.pipelined and step.api == "Fetch" and self.broker.target == "ottla":
+            return self._begin_fetch(step, deadline)
         while True:
             self._send(step)
             if step.pipelined:
@@ -67,6 +72,14 @@ class Talk:
             time.sleep(0.005)
 
     # ---- sending
+
+    def _begin_fetch(self, step: Step, deadline: float) -> None:
+        """Sends a Fetch and waits until the broker has begun it. The next steps use other connections and could
+        overtake it, but a topic that is deleted before a Fetch causes another error than one deleted during it."""
+        before = metrics.of(self.broker)[FETCHES]
+        self._send(step)
+        while metrics.of(self.broker)[FETCHES] == before and time.monotonic() < deadline:
+            time.sleep(0.005)
 
     def _send(self, step: Step) -> None:
         body = self._resolved(step.body)

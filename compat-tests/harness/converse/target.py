@@ -8,6 +8,7 @@ from harness.converse.mask import MARK
 from harness.converse.steps import Step
 from harness.converse.talk import CHANGES, ENDS, Talk
 from harness.nodes.broker import Broker
+from harness.ports import free_port
 from harness.waiting import until
 
 #: Records have old timestamps, which must neither expire nor begin new segments. Kafka aborts late transactions soon.
@@ -26,7 +27,7 @@ class Target:
     """A broker, and a separate connection besides those of the conversations."""
 
     def __init__(self, directory: Path, kind: str):
-        self.broker = Broker(directory, PROPERTIES, kind)
+        self.broker = Broker(directory, PROPERTIES | {"ottla.http.address": f"127.0.0.1:{free_port()}"}, kind)
         self.broker.receive_telemetry()
         self.control = Talk(self.broker, "", lambda _: None)
         self.marks, self.names = itertools.count(1), itertools.count(1)
