@@ -160,10 +160,6 @@ impl LogReader {
             return Ok(());
         }
         if self.state.read().remote_start.is_some() {
-            if checkpoint::lacks_epoch_file(self) {
-                let options = CheckpointOptions { include_log_start: false, sync: true };
-                checkpoint::write_to_store(self, options).or_else(StorageError::ignore_if_temporary)?;
-            }
             // If the index store is lost, only `leader-epoch-checkpoint` shows that remote records exist. A
             // full disk must not prevent the deletion, so transient errors are ignored.
             checkpoint::write_epochs(self).or_else(StorageError::ignore_if_temporary)?;
