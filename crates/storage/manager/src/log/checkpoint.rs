@@ -336,6 +336,13 @@ pub(crate) fn write_with_epoch_file(
     Ok(())
 }
 
+/// True if the log has no `leader-epoch-checkpoint` yet. A checkpoint must be durable before that file is
+/// created. If recovery finds the file without one, it assumes that the store was lost, and mistakes a gap
+/// that a power failure has left among unsynced records for lost files.
+pub(crate) fn lacks_epoch_file(reader: &LogReader) -> bool {
+    !reader.path().join(names::EPOCHS).exists()
+}
+
 /// Writes one log's checkpoint to the store now. The caller must hold the log directory's checkpoint lock.
 pub(crate) fn write_to_store(reader: &LogReader, options: CheckpointOptions) -> Result<(), StorageError> {
     let mut changes = reader.shared.store.changes();

@@ -143,9 +143,9 @@ impl LogReader {
     ) -> Result<(), StorageError> {
         // Read the log start before the sync, because the owner may advance it afterwards, and only this
         // value is known to be durable.
-        let (start, tail_truncations) = {
+        let (start, has_remote, tail_truncations) = {
             let state = self.state.read();
-            (state.log_start, state.end_truncations)
+            (state.log_start, state.remote_start.is_some(), state.end_truncations)
         };
         self.shared.sync_store()?;
         // Segments are about to be deleted, so a tiered log needs a producer snapshot in Kafka's format at
@@ -159,7 +159,7 @@ impl LogReader {
         if self.is_removed() || self.state.read().end_truncations != tail_truncations {
             return Ok(());
         }
-        if self.state.read().remote_start.is_some() {
+        if has_remote {
             // If the index store is lost, only `leader-epoch-checkpoint` shows that remote records exist. A
             // full disk must not prevent the deletion, so transient errors are ignored.
             checkpoint::write_epochs(self).or_else(StorageError::ignore_if_temporary)?;

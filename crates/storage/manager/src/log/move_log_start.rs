@@ -116,6 +116,13 @@ impl Log {
         if offset > log_end {
             return Err(StorageError::OutOfOrder { path: self.reader.path(), given: offset, log_end });
         }
+        if checkpoint::lacks_epoch_file(&self.reader) {
+            // The deletion of segments will create that file, which requires a durable checkpoint. It first
+            // syncs the log starts of all logs, and with them every earlier write to the store.
+            let _checkpointing = self.reader.shared.checkpointing.lock();
+            let options = CheckpointOptions { include_log_start: false, sync: false };
+            checkpoint::write_to_store(&self.reader, options)?;
+        }
         start.write(&self.reader)?;
         let mut state = self.reader.state.write();
         state.log_start = offset;

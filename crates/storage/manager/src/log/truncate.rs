@@ -209,9 +209,7 @@ impl Log {
             return Err(error);
         }
         drop(checkpointing);
-        // The checkpoint must be durable before `leader-epoch-checkpoint` is created, because recovery
-        // expects a checkpoint whenever it finds that file.
-        if must_sync || !self.reader.path().join(crate::names::EPOCHS).exists() {
+        if must_sync || checkpoint::lacks_epoch_file(&self.reader) {
             let shared = &self.reader.shared;
             shared.truncation_sync.record_change();
             self.change_files(|| shared.truncation_sync.sync(|| shared.store.sync()))?;

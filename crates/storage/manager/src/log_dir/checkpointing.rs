@@ -62,9 +62,13 @@ impl LogDir {
             }
             logs += staged.len();
             // The checkpoint must be durable before `leader-epoch-checkpoint` is written, because recovery
-            // expects a checkpoint whenever it finds that file.
-            let has_new_epochs = staged.iter().any(|(reader, _)| reader.state.read().epochs_changed);
-            if let Err(error) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
+            // expects a checkpoint whenever it finds that file. The logs are therefore chosen before the
+            // commit, and an epoch that begins afterwards waits for the next checkpoint.
+            let readers = staged.iter().map(|(reader, _)| *reader);
+            let with_new_epochs: Vec<_> = readers.filter(|log| log.state.read().epochs_changed).collect();
+            let committed =
+                if with_new_epochs.is_empty() { changes.commit() } else { changes.commit_synced() };
+            if let Err(error) = committed {
                 // Put these logs back on the dirty list, which was emptied above.
                 for reader in uncommitted {
                     reader.clear_dirty();
@@ -72,10 +76,8 @@ impl LogDir {
                 }
                 return Err(error);
             }
-            let mut with_new_epochs = Vec::new();
             for (reader, written) in staged {
                 checkpoint::mark_committed(reader, written);
-                with_new_epochs.extend(reader.state.read().epochs_changed.then_some(reader));
             }
             // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
             // written now.
