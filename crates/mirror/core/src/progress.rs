@@ -30,6 +30,9 @@ pub struct SourceOffsets {
 pub struct Progress {
     /// `None` while batches are copied.
     pub problem: Option<MirrorProblem>,
+    /// The reason why no fetcher is assigned to the partition. It is kept apart from `problem`, which the
+    /// former fetcher may still change when a late response arrives.
+    pub route_problem: Option<MirrorProblem>,
     /// The offset from which the local log may differ from the source's. See [`PartitionStatus::fork`].
     fork: Option<Offset>,
     /// How often the copy has continued beyond the log end, because the source had deleted records. It rises
@@ -61,6 +64,7 @@ impl Default for Progress {
         let problem = Some(MirrorProblem::Unchecked);
         Self {
             problem,
+            route_problem: None,
             fork: None,
             gaps: 0,
             position_limit: 0,
@@ -76,12 +80,17 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Records why mirroring has stalled. Returns the previous problem.
-    pub fn record_problem(&mut self, problem: MirrorProblem) -> Option<MirrorProblem> {
+    /// Returns the problem to show to an operator, or `None` while batches are copied.
+    pub fn reported_problem(&self) -> Option<&MirrorProblem> {
+        self.route_problem.as_ref().or(self.problem.as_ref())
+    }
+
+    /// Records why mirroring has stalled.
+    pub fn record_problem(&mut self, problem: MirrorProblem) {
         self.fork = problem.fork().or(self.fork);
         self.source_start.take_if(|_| self.fork.is_some());
         self.is_outdated |= matches!(problem, MirrorProblem::Waiting(_));
-        self.problem.replace(problem)
+        self.problem = Some(problem);
     }
 
     /// Records the source's high watermark.
@@ -184,6 +193,17 @@ mod tests {
         assert_eq!(progress.source_start, Some(4));
         progress.record_problem(MirrorProblem::Differs(8));
         assert_eq!(progress.source_start, None);
+    }
+
+    #[test]
+    fn keeps_the_problem_of_the_route_when_a_late_response_arrives() {
+        let mut progress = Progress { route_problem: Some(MirrorProblem::Missing), ..Progress::default() };
+        progress.record_reached(10, ending_at(10), Millis(0));
+        assert_eq!(progress.reported_problem(), Some(&MirrorProblem::Missing));
+        progress.record_problem(MirrorProblem::Denied);
+        assert_eq!(progress.reported_problem(), Some(&MirrorProblem::Missing));
+        progress.route_problem = None;
+        assert_eq!(progress.reported_problem(), Some(&MirrorProblem::Denied));
     }
 
     #[test]

@@ -87,7 +87,12 @@ pub(crate) struct LedPartition {
 impl LedPartition {
     /// Stores a problem, and logs each new kind of failure.
     pub(crate) fn report_problem(&self, problem: MirrorProblem) {
-        let before = self.progress.lock().record_problem(problem.clone());
+        let before = {
+            let mut progress = self.progress.lock();
+            let before = progress.reported_problem().cloned();
+            progress.record_problem(problem.clone());
+            before
+        };
         let kind = std::mem::discriminant;
         if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
             warn!("The mirror cannot copy {}: {problem}. See kafka-cluster-mirrors", self.replica.name());
@@ -313,8 +318,10 @@ impl MirrorLink {
         let end = if topic.own_epoch.is_some() { view.log_end } else { view.high_watermark };
         let offset = own_start.map_or(end, |(_, start)| *start);
         let progress = led.progress.lock();
-        let problem =
-            progress.problem.clone().or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked));
+        let problem = progress
+            .reported_problem()
+            .cloned()
+            .or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked));
         let problem = if topic.state == MirrorState::Mirroring { problem } else { None };
         let is_valid = problem.is_none() && topic.state.follows_source();
         let settled =

@@ -101,11 +101,15 @@ impl MirrorLink {
             for led in self.led_partitions_of(topic) {
                 let known = source_metadata.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
                 match known.and_then(|known| route_partition(known, topic, &led)) {
-                    Ok((route, job)) => planned.entry(route).or_default().push(job),
+                    Ok((route, job)) => {
+                        led.progress.lock().route_problem = None;
+                        planned.entry(route).or_default().push(job);
+                    }
                     Err(problem) => {
                         self.refresh_requested.notify_one();
                         if is_fresh || !problem.is_failure() {
-                            led.report_problem(problem);
+                            led.report_problem(problem.clone());
+                            led.progress.lock().route_problem = Some(problem);
                         }
                     }
                 }
