@@ -168,8 +168,11 @@ def test_keeps_the_copy_when_the_source_loses_a_tail(pair, tmp_path, has_new_epo
     # agree, and the last common batch differs, so that the logs look unrelated.
     assert not has_new_epoch or source.start().terminate() == 0
     tiering.fill(source.start(), "orders", 10)
-    reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
-    assert f"records from offset {10 if has_new_epoch else 0} on" in reason and "--recover" in reason
+    # The mirror may have compared the logs before the source had new records. It then shows the earlier reason until
+    # the fetch that follows the new source offset has returned.
+    reason = lambda: mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
+    until("the final reason", lambda: f"records from offset {10 if has_new_epoch else 0} on" in reason())
+    assert "--recover" in reason()
     assert log_of(destination, "orders") == copy
 
     mirror.run("--recover")
